@@ -59,6 +59,7 @@ type Partition struct {
 	nextIDWarning int64 // the earliest time for the next warning about a full id window, in Unix ms
 
 	keys    recentKeys    // for conditions on keys
+	inputs  inputs        // for records with a source
 	size    sizeHint      // the expected size of the next entry
 	latency time.Duration // average time of recent entries, from seal to apply
 
@@ -180,6 +181,7 @@ func (p *Partition) Cool() {
 	defer p.mu.Unlock()
 	if p.open == nil && len(p.inFlight) == 0 {
 		p.size.spare = nil
+		p.inputs.checked = nil
 	}
 }
 
@@ -278,6 +280,7 @@ func (p *Partition) HighestProducer() uint64 {
 func (p *Partition) Close() {
 	p.mu.Lock()
 	p.closed = true
+	p.forgetInputsLocked(ErrClosed)
 	p.flushLocked() // submits batches that were enqueued without a flush
 	for !p.isIdleLocked() {
 		p.idle.Wait()

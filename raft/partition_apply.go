@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/sources"
 	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -46,6 +47,10 @@ func (m partitionMachine) Apply(e storage.Entry) any {
 		if err := p.applyControl(e.Payload[entryfmt.HeaderBytes:]); err != nil {
 			p.group.fail(fmt.Errorf("raft: the control entry at index %d: %w", e.Index, err))
 		}
+	case h.Kind == entryfmt.KindSourceCommands:
+		if err := p.applySourceCommands(e.Payload[entryfmt.HeaderBytes:]); err != nil {
+			p.group.fail(fmt.Errorf("raft: the commands for sources at index %d: %w", e.Index, err))
+		}
 	case h.Kind == entryfmt.KindRestored:
 		if e.Records > 0 {
 			p.applyRestored(e, h)
@@ -71,6 +76,15 @@ type sequenceRun struct {
 // unless that entry waits for more batches (producerWait). Then it updates the producer table, and then it answers the
 // batches.
 func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
+	var marks sources.Marks
+	if h.Kind == entryfmt.KindSources {
+		var err error
+		marks, err = sources.DecodeMarks(entryfmt.Marks(e.Payload), h.Records)
+		if err != nil {
+			p.group.fail(fmt.Errorf("raft: the sources of the entry at index %d: %w", e.Index, err))
+			return
+		}
+	}
 	p.mu.Lock()
 	// o is nil unless this node proposed the entry and still has its batches to answer.
 	o := p.takeLocked(h.Term, h.Number)
@@ -144,6 +158,9 @@ func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 	p.state.table.expire(p.state.elapsed)
 	if h.Kind.HasIDs() {
 		p.applyIDsLocked(e, h)
+	}
+	if len(marks.Records) > 0 {
+		p.applyMarksLocked(e, &marks)
 	}
 	p.setEndLocked(e)
 	// After a failure nothing is acknowledged: the entry's future answers the batches, with an error.

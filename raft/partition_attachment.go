@@ -98,21 +98,21 @@ const maxTransferWait = 5 * time.Second
 // Errors: ErrNotLeader (nothing was written), ErrUnknownOutcome, ErrTooLarge above MaxEntryBytes, ErrFailed, ErrClosed.
 func (p *Partition) Control(data []byte) error {
 	const freesSpace = false
-	return p.control(data, freesSpace)
+	return p.control(entryfmt.EncodeControl(data), freesSpace)
 }
 
 // ControlToFree replicates a command as Control does, and is for commands that free space. Followers with a full disk
 // accept it too.
 func (p *Partition) ControlToFree(data []byte) error {
 	const freesSpace = true
-	return p.control(data, freesSpace)
+	return p.control(entryfmt.EncodeControl(data), freesSpace)
 }
 
-func (p *Partition) control(data []byte, freesSpace bool) error {
-	if len(data) == 0 || len(data) > MaxEntryBytes {
-		return fmt.Errorf("%w: a control entry of %d bytes, limit %d", ErrTooLarge, len(data), MaxEntryBytes)
+// control replicates an entry with commands.
+func (p *Partition) control(entry []byte, freesSpace bool) error {
+	if size := len(entry) - entryfmt.HeaderBytes; size == 0 || size > MaxEntryBytes {
+		return fmt.Errorf("%w: a control entry of %d bytes, limit %d", ErrTooLarge, size, MaxEntryBytes)
 	}
-	entry := entryfmt.EncodeControl(data)
 	for began := time.Now(); ; time.Sleep(transferRetry) {
 		if !p.group.isLeaderAfterCallback() {
 			return p.group.notLeader()

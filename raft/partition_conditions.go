@@ -4,15 +4,16 @@ import (
 	"bytes"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/sources"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/storage"
 )
 
-// duplicatesLocked returns a *DuplicateError if the partition already has records with some of these ids. It ignores
-// records that are lost, and, if window is above 0, those older than window.
-func (p *Partition) duplicatesLocked(ids []byte, window time.Duration) error {
-	if p.state.ids.len() == 0 {
+// duplicatesLocked returns a *DuplicateError if the partition already has records of a batch, by their ids or their
+// sources. It ignores records that are lost, and, if window is above 0, ids older than window.
+func (p *Partition) duplicatesLocked(ids []byte, window time.Duration, withSource []sourced) error {
+	if p.state.ids.len() == 0 && len(withSource) == 0 {
 		return nil
 	}
 	var now int64
@@ -21,25 +22,39 @@ func (p *Partition) duplicatesLocked(ids []byte, window time.Duration) error {
 	}
 	var dup *DuplicateError
 	for i := 0; i < len(ids); i += wire.IDBytes {
-		offset, stamp, ok := p.state.ids.find(wire.ID(ids[i:]))
-		if !ok {
-			continue
+		index := uint32(i / wire.IDBytes)
+		offset, stored := p.findIDLocked(wire.ID(ids[i:]), window, now)
+		if len(withSource) > 0 && withSource[0].index == index {
+			if withSource[0].verdict == sources.Stored {
+				offset = withSource[0].offset
+				stored = true
+			}
+			withSource = withSource[1:]
 		}
-		lost := p.cfg.Lost != nil && p.cfg.Lost(offset)
-		expired := window > 0 && now-p.StoredAt(offset, stamp, now) >= windowMillis(window)
-		if lost || expired {
+		if !stored {
 			continue
 		}
 		if dup == nil {
 			dup = new(DuplicateError)
 			dup.Quorum, dup.Voters = p.proposer.Quorum()
 		}
-		dup.Records = append(dup.Records, DuplicateRecord{Index: uint32(i / wire.IDBytes), Offset: offset})
+		dup.Records = append(dup.Records, DuplicateRecord{Index: index, Offset: offset})
 	}
 	if dup == nil {
 		return nil
 	}
 	return dup
+}
+
+// findIDLocked returns the offset of the record with an id, as duplicatesLocked counts it. now is in Unix ms.
+func (p *Partition) findIDLocked(id wire.ID, window time.Duration, now int64) (offset storage.Offset, ok bool) {
+	offset, stamp, ok := p.state.ids.find(id)
+	if !ok {
+		return 0, false
+	}
+	lost := p.cfg.Lost != nil && p.cfg.Lost(offset)
+	expired := window > 0 && now-p.StoredAt(offset, stamp, now) >= windowMillis(window)
+	return offset, !lost && !expired
 }
 
 // windowMillis converts a window above 0 to ms, but at least 1, because the times of entries are no finer.

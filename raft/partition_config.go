@@ -50,6 +50,9 @@ type PartitionConfig struct {
 	// Advanced is called after the high watermark moved. It is called before Committed, so that waiting readers get the
 	// records as early as possible. It must not block. Default: none.
 	Advanced func()
+	// SourcesDue asks for queries of the partition's Inputs, because a batch waits for one, or many records have been
+	// pinned. It must not block or call the partition. Default: none.
+	SourcesDue func()
 	// Leadership is called when this node begins to accept publishes, and when it stops. It must not block. Default:
 	// none.
 	Leadership func(leading bool, term storage.Term)
@@ -85,6 +88,9 @@ const MaxInFlight = 4
 func (c PartitionConfig) withDefaults() PartitionConfig {
 	if c.Advanced == nil {
 		c.Advanced = func() {}
+	}
+	if c.SourcesDue == nil {
+		c.SourcesDue = func() {}
 	}
 	if c.Leadership == nil {
 		c.Leadership = func(bool, storage.Term) {}

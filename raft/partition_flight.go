@@ -8,6 +8,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/internal/sources"
 	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -24,6 +25,7 @@ type outgoing struct {
 	pendings  []*Pending
 	waiters   []duplicate // batches that get their answer together with the entry, and are not in it
 	ids       []entryfmt.ID
+	marks     sources.Marks
 	window    int64 // how long the partition keeps ids, in ms; 0 if no batch of the entry sets it
 	records   uint64
 	end       storage.Offset // after its last record, if the entries before it are stored
@@ -124,7 +126,11 @@ func (p *Partition) sealLocked(o *outgoing) {
 			o.buf = entryfmt.AppendID(o.buf, id)
 		}
 		o.ids = nil
-		if o.window > 0 {
+		if len(o.marks.Records) > 0 {
+			h.Kind = entryfmt.KindSources
+			o.buf = entryfmt.AppendMarks(o.buf, o.window, o.marks.Append)
+			o.marks = sources.Marks{}
+		} else if o.window > 0 {
 			h.Kind = entryfmt.KindWindow
 			o.buf = binary.LittleEndian.AppendUint64(o.buf, uint64(o.window))
 		}
@@ -300,6 +306,7 @@ func (p *Partition) stepDownLocked(err error) {
 	p.term = 0
 	clear(p.flights)
 	p.claimed = nil
+	p.forgetInputsLocked(err)
 	p.forgetKeysLocked()
 	for o := p.nextLocked(); o != nil; o = p.nextLocked() {
 		p.failLocked(o, err)

@@ -187,13 +187,13 @@ func (w *idWindow) decode(d *varints, timed bool, now int64) error {
 
 // applyIDsLocked adds the ids of an entry to the window.
 func (p *Partition) applyIDsLocked(e storage.Entry, h entryfmt.Header) {
-	if h.Kind == entryfmt.KindWindow {
+	if window := entryfmt.Window(e.Payload, h); window > 0 {
 		// Without keep, snapshots omit the times, so replicas may have different ones. Derive them from the replicated
 		// clock, so that all replicas agree from here on.
 		if p.state.ids.keep == 0 {
 			p.state.ids.estimateTimes(p.state.time)
 		}
-		p.state.ids.keep = entryfmt.Window(e.Payload)
+		p.state.ids.keep = window
 	}
 	for ids := entryfmt.IDs(e.Payload, h); len(ids) > 0; {
 		var next entryfmt.ID

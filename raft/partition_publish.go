@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/sources"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
@@ -38,6 +39,9 @@ type Pending struct {
 	Kafka bool
 	// If, if not nil, has conditions for storing the batch. Enqueue sets it to nil.
 	If *wire.Conditions
+	// Sources has an item for each of If.Sources, or none. The partition ignores the origins whose item is zero or
+	// missing. Only a cluster whose nodes all know sources may set it. Enqueue sets it to nil.
+	Sources []sources.Ref
 	// Window, if above 0, is the deduplication window: a record of this batch is a duplicate only if the stored record
 	// with its id is younger. Otherwise it is a duplicate as long as the partition remembers the id.
 	Window time.Duration
@@ -109,7 +113,7 @@ func (p *Partition) flushLocked() {
 //
 // Errors: ErrNotLeader; ErrOverloaded with a delay; ErrSequenceGap and ErrBadSequence with the expected sequence;
 // ErrProducerFenced; ErrProducerExpired; ErrTooLarge; ErrClosed; ErrFailed. With conditions also *DuplicateError;
-// ErrOffset; ErrKey; ErrUndecided with a delay; ErrRepeatedID.
+// ErrOffset; ErrKey; ErrUndecided with a delay; ErrRepeatedID; *SourceError.
 //
 // Publish, Enqueue and Flush never wait for the disk or for Raft, and may run at the same time on any number of event
 // loops.
@@ -142,6 +146,9 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 	// Take the conditions and the keys out of pend, because they may refer to bytes that the caller reuses.
 	pend.If = nil
 	pend.Keys = nil
+	refs := pend.Sources
+	pend.Sources = nil
+	withSource := p.checkSourcesLocked(conditions, refs)
 	// Check the sequence first. A batch that was sent before gets its first answer, even if it would be refused now.
 	if pend.Producer != 0 {
 		_, pend.sum, _ = firstBatch(b)
@@ -152,7 +159,7 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 		}
 		if conditions != nil && errors.Is(err, ErrSequenceGap) {
 			// The client learns of the duplicates in all its batches at once, not only of those in the first one.
-			if dup := p.duplicatesLocked(conditions.IDs, pend.Window); dup != nil {
+			if dup := p.repeatedLocked(pend, conditions, withSource); dup != nil {
 				return dup
 			}
 		}
@@ -163,7 +170,7 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 	var ids []byte
 	if conditions != nil {
 		ids = conditions.IDs
-		if err := p.duplicatesLocked(ids, pend.Window); err != nil {
+		if err := p.repeatedLocked(pend, conditions, withSource); err != nil {
 			return err
 		}
 	}
@@ -172,6 +179,12 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 		return pend.Refusal
 	}
 	if conditions != nil {
+		if p.awaitInputLocked(pend, withSource) {
+			return nil
+		}
+		if err := p.roomForSourcesLocked(refs, withSource); err != nil {
+			return err
+		}
 		if conditions.Key != 0 {
 			if waits, err := p.keyConditionLocked(pend, conditions, keys); waits || err != nil {
 				return err
@@ -185,7 +198,7 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 	if pend.Producer != 0 {
 		f = p.flightLocked(pend)
 	}
-	overhead := batchOverhead + int64(len(ids)/wire.IDBytes)*idOverhead
+	overhead := batchOverhead + int64(len(ids)/wire.IDBytes+len(withSource))*idOverhead
 	taken, err := p.reserveLocked(pend.Client, chargedBytes(len(b))+overhead)
 	if err != nil {
 		// The batch is not accepted. Release its ids, and the producer's flight if that was created only for it.
@@ -201,6 +214,7 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 		o.shares = append(o.shares, taken)
 	}
 	o.addIDs(ids)
+	o.addMarks(withSource)
 	if pend.KeepFor > 0 {
 		o.window = windowMillis(pend.KeepFor)
 	} else if pend.Window > 0 {
@@ -394,7 +408,7 @@ func (p *Partition) gatherLocked(pend *Pending, b []byte, buffer *LargeBuffer, i
 func (o *outgoing) hasRoomFor(bytes int, records uint32, ids int) bool {
 	batchFits := len(o.buf)-entryfmt.HeaderBytes+bytes <= MaxEntryBytes && len(o.pendings) < maxBatches
 	recordsFit := o.records+uint64(records) <= maxRecords && len(o.ids)+ids <= maxEntryIDs
-	return batchFits && recordsFit
+	return batchFits && recordsFit && len(o.marks.Sources) < maxEntrySources
 }
 
 // chargedBytes returns how much the batches of an entry count for the queue and the budget. A large batch counts as 0.

@@ -5,6 +5,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/sources"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
@@ -26,13 +27,15 @@ import (
 // Version 4 is written only if the attachment has a state, version 5 only if there are ids, and version 6 only after an
 // entry with a window. A partition with age marks has version 7: Version u8 | the marks (ageMarks.append) | a state of
 // version 3 to 6. Version 2 has no checksums. A batch that is sent again is then not compared with one that was
-// published before.
+// published before. A partition with sources has version 8: Version u8 | the table of package sources | a state of
+// version 3 to 7.
 const (
 	stateVersion    = 3
 	attachedVersion = 4
 	idsVersion      = 5
 	windowVersion   = 6
 	agesVersion     = 7
+	sourcesVersion  = 8
 	stateFixedBytes = 1 + 8 + 8 + 8 + 8 + 8 + 4
 	// These are the smallest encoded sizes, in bytes.
 	minProducer = 5 // of a producer without ranges
@@ -48,6 +51,7 @@ type partitionState struct {
 	elapsed  int64          // sum of the times between entries, in ms, each limited to maxGap
 	table    *producerTable
 	ids      idWindow
+	sources  sources.Table
 	ages     ageMarks
 	attached []byte // the state of the attachment; set only between encoding and decoding
 }
@@ -109,6 +113,9 @@ func (s *partitionState) encode() []byte {
 	if len(s.ages.marks) > 0 {
 		b = append(s.ages.append([]byte{agesVersion}), b...)
 	}
+	if !s.sources.Empty() {
+		b = append(s.sources.Append([]byte{sourcesVersion}), b...)
+	}
 	return append(b, s.attached...)
 }
 
@@ -118,6 +125,16 @@ func decodeState(b []byte, limits tableLimits) (*partitionState, error) {
 	s := &partitionState{table: newProducerTable(limits)}
 	if b == nil {
 		return s, nil
+	}
+	if len(b) > 0 && b[0] == sourcesVersion {
+		var err error
+		s.sources, b, err = sources.Decode(b[1:])
+		if err != nil {
+			return nil, rpc.Malformed("partition state", "%v", err)
+		}
+		if s.sources.Empty() || len(b) == 0 || b[0] < stateVersion || b[0] > agesVersion {
+			return nil, rpc.Malformed("partition state", "version %d without sources, or without a state", sourcesVersion)
+		}
 	}
 	if len(b) > 0 && b[0] == agesVersion {
 		d := varints{b: b[1:]}
@@ -133,7 +150,7 @@ func decodeState(b []byte, limits tableLimits) (*partitionState, error) {
 		return nil, rpc.Malformed("partition state", "%d bytes", len(b))
 	}
 	if b[0] < stateVersion-1 || b[0] > windowVersion {
-		return nil, &VersionError{What: "partition state", Version: b[0], Reads: agesVersion}
+		return nil, &VersionError{What: "partition state", Version: b[0], Reads: sourcesVersion}
 	}
 	s.logStart = storage.Offset(binary.LittleEndian.Uint64(b[1:]))
 	s.end = storage.Offset(binary.LittleEndian.Uint64(b[9:]))

@@ -30,7 +30,8 @@ const deposedRounds = 7
 // records have none.
 type terms struct {
 	id       wire.ID
-	atOffset bool // the record must get this offset
+	origin   Origin // zero: none; otherwise the record has an id too
+	atOffset bool   // the record must get this offset
 	key      wire.KeyCondition
 	offset   uint64    // for atOffset, or for the condition wire.KeyAt
 	onlyHere bool      // the node must refuse the record if keys may be in other partitions too (kvscattered.go)
@@ -70,7 +71,7 @@ func (p *producer) separateLocked(t *terms) {
 	_, seen := p.ids[t.id]
 	twice := seen && p.open.conditions != nil
 	// A batch must not have the same ID twice. p.ids belongs to an earlier batch unless the open one has conditions.
-	if t.needsOwnBatch() || p.builder.Count() >= wire.MaxIDs || twice {
+	if t.needsOwnBatch() || p.builder.Count() >= wire.MaxIDs || twice || !p.open.takesSourceOf(t) {
 		p.sealLocked()
 	}
 }
@@ -91,6 +92,9 @@ func (p *producer) addTermsLocked(t *terms) {
 	p.ids[t.id] = struct{}{}
 	b.padIDs(p.builder.Count() - 1)
 	b.conditions.IDs = append(b.conditions.IDs, t.id[:]...)
+	if t.hasOrigin() {
+		b.addOrigin(p.builder.Count()-1, &t.origin)
+	}
 }
 
 // full reports whether the conditions of the batch allow no further record. records is how many it has.
@@ -118,6 +122,7 @@ func (b *batch) termsAt(index uint32) *terms {
 		key:      b.conditions.Key,
 		onlyHere: b.conditions.OnlyHere,
 		offset:   b.conditions.Offset,
+		origin:   b.originAt(index),
 	}
 	if at := int(index) * wire.IDBytes; at < len(b.conditions.IDs) {
 		t.id = wire.ID(b.conditions.IDs[at:])
@@ -128,14 +133,21 @@ func (b *batch) termsAt(index uint32) *terms {
 	return t
 }
 
-// conditionsLocked encodes the conditions under which b is sent. It returns nil if there are none.
-func (p *producer) conditionsLocked(b *batch) []byte {
+// conditionsLocked encodes the conditions under which b is sent on a connection, and returns the version of its PUBLISH.
+// It returns nil if there are none.
+func (p *producer) conditionsLocked(b *batch, cn *conn) (encoded []byte, version uint8) {
 	var c wire.Conditions
 	if b.conditions != nil {
 		if len(b.conditions.IDs) > 0 {
 			b.padIDs(int(b.count))
 		}
+		if len(b.conditions.Sources) > 0 {
+			b.padOrigins(int(b.count))
+		}
 		c = *b.conditions
+	}
+	if !cn.hasSources() {
+		c.Sources = nil
 	}
 	if p.gaps && b.first > p.sentEnd {
 		// Tell the node how many sequences the producer has given up. Otherwise it would refuse the batch with
@@ -143,21 +155,17 @@ func (p *producer) conditionsLocked(b *batch) []byte {
 		c.Skipped = b.first - p.sentEnd
 	}
 	if b.conditions == nil && c.Skipped == 0 {
-		return nil
+		return nil, 0
 	}
-	return c.AppendTo(nil)
+	return c.AppendTo(nil), c.Version()
 }
 
 // conditionalFrame returns a PUBLISH with conditions. It copies the batch, so that the client can change it after a
 // refusal.
-func (b *batch) conditionalFrame(corr uint32, conditions []byte) []byte {
+func (b *batch) conditionalFrame(corr uint32, conditions []byte, version uint8) []byte {
 	frame := make([]byte, 0, len(b.buf)+len(conditions))
 	frame = append(frame, b.buf...)
 	frame = append(frame, conditions...)
-	version := uint8(1)
-	if b.conditions != nil {
-		version = b.conditions.Version()
-	}
 	wire.PutConditionalHeader(frame, corr, len(frame)-wire.HeaderBytes, version)
 	return frame
 }
@@ -237,6 +245,7 @@ func (b *batch) remove(gone func(index uint32, done completion) bool) (removed u
 	waits := b.waits[:0]
 	calls := b.calls[:0]
 	var ids []byte
+	var origins []wire.Origin
 	if b.conditions != nil {
 		ids = b.conditions.IDs[:0]
 	}
@@ -266,6 +275,9 @@ func (b *batch) remove(gone func(index uint32, done completion) bool) (removed u
 		if at := int(i) * wire.IDBytes; b.conditions != nil && at < len(b.conditions.IDs) {
 			ids = append(ids, b.conditions.IDs[at:at+wire.IDBytes]...)
 		}
+		if b.conditions != nil && int(i) < len(b.conditions.Origins) {
+			origins = append(origins, b.conditions.Origins[i])
+		}
 		kept = append(kept, record...)
 	}
 	clear(b.waits[len(waits):])
@@ -274,6 +286,7 @@ func (b *batch) remove(gone func(index uint32, done completion) bool) (removed u
 	b.calls = calls
 	if b.conditions != nil {
 		b.conditions.IDs = ids
+		b.keepOrigins(origins)
 	}
 	b.count -= removed
 	if b.count > 0 {

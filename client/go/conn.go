@@ -151,7 +151,7 @@ func (c *Client) open(ctx context.Context, address, protocol string, token beare
 func (cn *conn) handshake(ctx context.Context) error {
 	hello := wire.Hello{
 		MinVersion: wire.Version,
-		MaxVersion: wire.Version,
+		MaxVersion: wire.VersionSources,
 		Role:       wire.RoleClient,
 		Features:   requiredFeatures | optionalFeatures,
 		FrameLimit: wire.DefaultFrameLimit,

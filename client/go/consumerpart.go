@@ -27,6 +27,7 @@ type consumerPart struct {
 	yielded           uint64   // like next, but not advanced over records that the filter skipped
 	yieldedBeforeLoss uint64   // the value of yielded when the member lost its place, until CommitAll reports that
 	forwardFailedEnd  uint64   // offset after the last record whose results Forward could not publish
+	doneBelow         uint64   // the highest position that the member has sent, and that no grant has taken back
 	received          uint64   // the node accepts positions up to this offset
 	commitSent        uint64   // the last position that this session has sent in a CONSUMED
 	commits           []uint64 // the positions in CONSUMED frames that the node has not confirmed (settled) yet
@@ -85,6 +86,7 @@ func (p *consumerPart) commitLocked() {
 	}
 	p.session.consumedLocked(wire.Consumed{Offset: p.commitSent, Count: to - p.commitSent, Outcome: wire.OutcomeDone})
 	p.commitSent = to
+	p.doneBelow = max(p.doneBelow, to)
 	p.commits = append(p.commits, to)
 }
 
@@ -134,6 +136,7 @@ func (p *consumerPart) onOwnership(s *memberSession, o wire.Ownership) error {
 			p.next = o.Offset
 			p.finished = o.Offset
 			p.yielded = o.Offset
+			p.doneBelow = min(p.doneBelow, o.Offset)
 			if p.granted {
 				p.assignmentSeq++
 			}

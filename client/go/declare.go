@@ -84,6 +84,7 @@ func (s *memberSession) handleStoredLocked(frame *wire.Stored) {
 	m := s.p.m
 	m.adoptLocked(frame)
 	s.p.consumerID = frame.ID
+	s.p.sourceGeneration = frame.Generation
 	s.p.leaderCommitted = frame.Committed
 	s.p.committedTime = frame.Time
 	s.gotStored = true

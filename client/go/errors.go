@@ -98,6 +98,10 @@ var (
 	// ErrNewerRecord is the error of PublishIf if the newest record of the key is another one. Value is the offset
 	// after it, or 0 if there is none.
 	ErrNewerRecord = sentinel(wire.CodeKeyChanged)
+	// ErrSourceFinished: the message is not stored, because the work that its Origin names is finished.
+	ErrSourceFinished = sentinel(wire.CodeSourceFinished)
+	// ErrSourceConflict: the import has stored another message with the Sequence of this one's Origin.
+	ErrSourceConflict = sentinel(wire.CodeSourceConflict)
 )
 
 var (

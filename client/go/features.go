@@ -25,10 +25,11 @@ const optionalFeatures = wire.FeatureBuckets
 
 // checkWelcome returns an error if the client cannot work with the node. asked has the features of the client's HELLO.
 func checkWelcome(w *wire.Welcome, asked wire.Features) error {
-	if w.Version != wire.Version {
+	if w.Version > wire.VersionSources {
 		return &Error{
-			Code:    wire.CodeUnsupported,
-			Message: fmt.Sprintf("the node chose protocol version %d, this client speaks %d", w.Version, wire.Version),
+			Code: wire.CodeUnsupported,
+			Message: fmt.Sprintf("the node chose protocol version %d, this client speaks up to %d",
+				w.Version, wire.VersionSources),
 		}
 	}
 	if missing := asked &^ optionalFeatures &^ w.Features; missing != 0 {
@@ -40,6 +41,9 @@ func checkWelcome(w *wire.Welcome, asked wire.Features) error {
 	}
 	return nil
 }
+
+// hasSources reports whether the node speaks wire.VersionSources.
+func (cn *conn) hasSources() bool { return cn.welcome.Version >= wire.VersionSources }
 
 // hasBuckets reports whether the node has wire.FeatureBuckets.
 func (cn *conn) hasBuckets() bool { return cn.welcome.Features&wire.FeatureBuckets != 0 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -13,13 +12,11 @@ import (
 // may belong to any streams.
 //
 // If the application is killed in between, the record is redelivered. Forward then stores only the results that are
-// missing, so each is stored exactly once. For that it gives each message without an ID one that is made of the name of
-// the queue, the place of the record and the index of the message. This has two limits:
+// missing, so each is stored exactly once, however late that is. If the worker is so slow that the queue has finished
+// the record without it, Forward stores nothing again, and that is no error.
 //
-//   - For the same record, the application must give the same subjects and keys, in the same order. If the values
-//     differ, the first one stays.
-//   - The partition of a result must still remember its ID (see Message.ID). `tidewire stream edit --id-window` makes
-//     that time longer.
+// For the same record, the application must give the same subjects and keys, in the same order. If the values differ,
+// the first one stays. A result with an ID is deduplicated only by that, for a limited time (see Message.ID).
 //
 // The results are no transaction: readers see them one after the other. After an error, some may be stored, and the
 // record has no answer. The application should then have it delivered again, as Queue.Each does.
@@ -29,7 +26,7 @@ func (d Delivery) Forward(ctx context.Context, results ...Message) error {
 	if d.session == nil {
 		return &Error{Code: wire.CodeMalformed, Message: "Forward needs a record from a queue, and this Delivery is empty"}
 	}
-	if err := d.session.p.m.publishResults(ctx, &d.Record, results); err != nil {
+	if err := d.session.p.m.forward(ctx, &d.Record, results, func() bool { return *d.answered }); err != nil {
 		return err
 	}
 	d.Ack()
@@ -37,8 +34,8 @@ func (d Delivery) Forward(ctx context.Context, results ...Message) error {
 }
 
 // Forward publishes the results of a record, waits until all are stored, and then commits the record. Each result is
-// stored exactly once, within the limits that Delivery.Forward names. A commit also covers the earlier records of the
-// partition, so the application must forward them in order.
+// stored exactly once, as with Delivery.Forward. A commit also covers the earlier records of the partition, so the
+// application must forward them in order.
 //
 // If the member has lost its place meanwhile, that is no error: the record is redelivered, and its results are not
 // stored twice.
@@ -49,7 +46,11 @@ func (c *Consumer) Forward(ctx context.Context, r Record, results ...Message) er
 	if r.streamID == 0 {
 		return &Error{Code: wire.CodeMalformed, Message: "Forward needs a record that the consumer has yielded"}
 	}
-	if err := c.m.publishResults(ctx, &r, results); err != nil {
+	committedLocked := func() bool {
+		p := c.m.parts[partitionKey{r.streamID, r.Partition}]
+		return p != nil && r.Offset < p.kind.(*consumerPart).doneBelow
+	}
+	if err := c.m.forward(ctx, &r, results, committedLocked); err != nil {
 		c.noteUnforwarded(&r)
 		return err
 	}
@@ -59,23 +60,45 @@ func (c *Consumer) Forward(ctx context.Context, r Record, results ...Message) er
 	return nil
 }
 
-// publishResults publishes the results of a record under their IDs, and waits for all answers.
-func (m *member) publishResults(ctx context.Context, r *Record, results []Message) (failed error) {
-	c := m.c
+// forward publishes the results of a record, and waits for all answers.
+//
+// answeredLocked reports whether the application has itself answered or committed the record. A finished record then
+// does not mean that another worker has stored its results. So these go again without a source, and only their
+// ids count.
+func (m *member) forward(ctx context.Context, r *Record, results []Message, answeredLocked func() bool) error {
+	m.mu.Lock()
+	in := m.inputLocked(r)
+	m.mu.Unlock()
+	late, err := m.c.publishResults(ctx, in, results)
+	if err != nil || !late {
+		return err
+	}
+	m.mu.Lock()
+	answered := answeredLocked()
+	m.mu.Unlock()
+	if !answered {
+		m.c.cfg.logger.Warn("results are not stored, because the consumer has finished their record without this member",
+			"consumer", in.Source.Consumer, "partition", r.PartitionID(), "offset", r.Offset)
+		return nil
+	}
+	in.Source.Generation = 0
+	_, err = m.c.publishResults(ctx, in, results)
+	return err
+}
+
+// publishResults publishes the results of an input, and waits for all answers. late says that a partition has refused
+// one, because the input is finished.
+func (c *Client) publishResults(ctx context.Context, in Input, results []Message) (late bool, failed error) {
 	for i := range results { // a wrong subject must not leave some results stored
 		if _, err := c.route(ctx, results[i].Subject); err != nil {
-			return fmt.Errorf("result %d: %w", i, err)
+			return false, fmt.Errorf("result %d: %w", i, err)
 		}
 	}
-	results = slices.Clone(results)
 	sent := make([]*waiter, 0, len(results))
 	for i := range results {
-		result := &results[i]
+		result := in.Result(i, results[i])
 		w := waiters.Get().(*waiter)
-		if result.ID == "" { // after a restore from a backup, another record can have the offset, but not the time
-			result.ID = fmt.Sprintf("%s/%d/%d/%d/%d/%d", m.request.Consumer, r.streamID, r.Partition, r.Offset, r.stored, i)
-		}
-		if err := c.publish(ctx, result, termsOf(result), w, nil); err != nil {
+		if err := c.publish(ctx, &result, termsOf(&result), w, nil); err != nil {
 			waiters.Put(w)
 			failed = fmt.Errorf("result %d: %w", i, err)
 			break
@@ -83,9 +106,12 @@ func (m *member) publishResults(ctx context.Context, r *Record, results []Messag
 		sent = append(sent, w)
 	}
 	for i, w := range sent {
-		if _, err := c.await(ctx, w); err != nil && failed == nil {
+		switch _, err := c.await(ctx, w); {
+		case errors.Is(err, ErrSourceFinished):
+			late = true
+		case err != nil && failed == nil:
 			failed = fmt.Errorf("result %d: %w", i, err)
 		}
 	}
-	return failed
+	return late, failed
 }

@@ -17,16 +17,17 @@ type memberPart struct {
 	kind   partKind
 
 	// Guarded by member.mu.
-	session         *memberSession // nil: none at present
-	opening         bool
-	openBegan       time.Time // when it last began to open a session
-	waitingSince    time.Time // since when chooseJoinModeLocked has returned false
-	gone            bool      // the partition does not exist any more
-	join            wire.Join // how the next CONSUME joins
-	leaderCommitted uint64    // the committed offset, as last reported by a leader
-	committedTime   uint64    // all records below leaderCommitted were stored by this time, Unix ms
-	consumerID      uint64    // the consumer that leaderCommitted belongs to; see wire.Stored
-	afterWaiting    bool      // its last CONSUME named a consumer that was created before any stream matched (waiting.go)
+	session          *memberSession // nil: none at present
+	opening          bool
+	openBegan        time.Time // when it last began to open a session
+	waitingSince     time.Time // since when chooseJoinModeLocked has returned false
+	gone             bool      // the partition does not exist any more
+	join             wire.Join // how the next CONSUME joins
+	leaderCommitted  uint64    // the committed offset, as last reported by a leader
+	committedTime    uint64    // all records below leaderCommitted were stored by this time, Unix ms
+	consumerID       uint64    // the consumer that leaderCommitted belongs to; see wire.Stored
+	sourceGeneration uint64    // see wire.Stored
+	afterWaiting     bool      // its last CONSUME named a consumer that was created before any stream matched (waiting.go)
 
 	// unconfirmed is the offset after the last processed record whose commit or ack has got no answer. It counts only
 	// while it is above leaderCommitted.

@@ -155,7 +155,7 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 		return nil
 	case f.Op == wire.OpStored:
 		var stored wire.Stored
-		if err := stored.Decode(f.Body); err != nil || !s.live {
+		if err := stored.DecodeVersion(f.Body, f.Version); err != nil || !s.live {
 			return err
 		}
 		s.handleStoredLocked(&stored)

@@ -30,6 +30,9 @@ type Message struct {
 	// Readers do not get the ID. Empty: none.
 	ID string
 
+	// Origin ties the message to repeatable work, so that it is stored once without a limit of time. Nil: none.
+	Origin *Origin
+
 	// TTL is how long the record lives, at least time.Millisecond, from when the broker stores it. After that, nobody
 	// gets it, and the broker removes it in the background. Readers see it as the header Tidewire-TTL. Zero: as long as
 	// the stream keeps it.

@@ -301,7 +301,7 @@ func (p *producer) sendLocked() (queued bool) {
 		if !b.wasSent {
 			p.prepareLocked(b)
 		}
-		conditions := p.conditionsLocked(b)
+		conditions, version := p.conditionsLocked(b, s.cn)
 		b.conditionBytes = len(conditions)
 		if !s.cn.admit(p, b.inFlightBytes()) {
 			p.waitsForRoom = true
@@ -320,7 +320,7 @@ func (p *producer) sendLocked() (queued bool) {
 		if conditions == nil {
 			b.putHeader(s.corr)
 		} else {
-			frame = b.conditionalFrame(s.corr, conditions)
+			frame = b.conditionalFrame(s.corr, conditions, version)
 		}
 		if b.large() {
 			p.announceLocked(s, b, frame)

@@ -106,6 +106,13 @@ func (c *Client) publish(ctx context.Context, m *Message, t *terms, w *waiter, d
 			return err
 		}
 	}
+	if m.Origin != nil {
+		var err error
+		t, err = withOrigin(m, t)
+		if err != nil {
+			return err
+		}
+	}
 	c.addContextHeaders(ctx, m)
 	cost := c.cost(m)
 	from := c.publisherOf(ctx)

@@ -61,6 +61,9 @@ func (c *Client) publishAll(ctx context.Context, messages []Message, condition C
 		if err := m.addTimes(); err != nil {
 			return err
 		}
+		if m.Origin != nil {
+			return errOriginWithCondition
+		}
 		if ids[m.ID] {
 			return &Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("two messages have the ID %q", m.ID)}
 		}

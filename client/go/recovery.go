@@ -48,6 +48,7 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 	}
 	// The batch is sent again, unless a case below fails it.
 	b.resend = true
+	b.maybeStored = b.maybeStored && !isSourceVerdict(e)
 	code := e.Code
 	if code == wire.CodeSubjectMismatch && e.Value == wire.SubjectRemoved { // another stream may have the subject now
 		p.c.topology.forget(p.stream.id)

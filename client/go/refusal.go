@@ -29,7 +29,8 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 		return false
 	}
 	b.drops++
-	if b.drops > maxDrops && len(b.waits) == 0 && p.c.shared == nil {
+	// A verdict on a source is an answer, and wrong for any other record.
+	if b.drops > maxDrops && len(b.waits) == 0 && p.c.shared == nil && !isSourceVerdict(e) {
 		return false
 	}
 	b.buf = bytes.Clone(b.buf) // a change in place would alarm the race detector; see putHeader

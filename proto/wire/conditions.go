@@ -35,12 +35,14 @@ const (
 	KeyFree KeyCondition = 4 // the key must have no value: no record, or the newest one deletes it
 )
 
-// Conditions follow the batch in a PUBLISH of version 1 or 2. If they do not hold, the node does not store the batch.
+// Conditions follow the batch in a PUBLISH of version 1 to 3. If they do not hold, the node does not store the batch.
 //
 //	Bits u8 | Skipped uvarint | Offset uvarint | IDs, to the end of the frame
 //
 // Without a condition on the key, the body has version 1 (FeatureConditions). With one, it has version 2 (FeatureKeys),
-// and the batch has one record.
+// and the batch has one record. With sources it has version 3 (VersionSources), and no condition on the key:
+//
+//	Bits u8 | Skipped uvarint | Offset uvarint | uvarint count, Source… | an Origin for each record | IDs
 type Conditions struct {
 	Skipped  uint64       // how many sequences directly before the batch the producer has given up
 	AtOffset bool         // mask 1: the first record must get exactly Offset
@@ -50,6 +52,10 @@ type Conditions struct {
 	// IDs has the ID of each record, one after the other. It is empty if no record has one. At most MaxIDs. The node
 	// stores no batch with an ID that the partition remembers, and answers with DUPLICATES.
 	IDs []byte
+	// Sources has at most MaxSources. If it has any, Origins has an item for each record. A record with a source needs an
+	// ID too.
+	Sources []Source
+	Origins []Origin
 }
 
 // The masks in the field Bits of the encoded Conditions. The masks 2 and 4 are a KeyCondition.
@@ -68,12 +74,19 @@ func (c *Conditions) AppendTo(dst []byte) []byte {
 		bits |= conditionOnlyHere
 	}
 	dst = binary.AppendUvarint(append(dst, bits), c.Skipped)
-	return append(binary.AppendUvarint(dst, c.Offset), c.IDs...)
+	dst = binary.AppendUvarint(dst, c.Offset)
+	if len(c.Sources) > 0 {
+		dst = c.appendOrigins(dst)
+	}
+	return append(dst, c.IDs...)
 }
 
 // Version returns the version of the body of a PUBLISH with these conditions.
 func (c *Conditions) Version() uint8 {
-	if c.Key != 0 {
+	switch {
+	case len(c.Sources) > 0:
+		return 3
+	case c.Key != 0:
 		return 2
 	}
 	return 1
@@ -85,7 +98,7 @@ func PutConditionalHeader(dst []byte, corr uint32, n int, version uint8) {
 	appendHeader(dst[:0:HeaderBytes], OpPublish, Flags(version<<4), corr, n)
 }
 
-// ParseConditional decodes the body of a PUBLISH of version 1 or 2: a batch as in ParsePublish, and its conditions.
+// ParseConditional decodes the body of a PUBLISH of version 1 to 3: a batch as in ParsePublish, and its conditions.
 // Both refer to body.
 func ParseConditional(body []byte, version uint8) (b Batch, c Conditions, err error) {
 	// A batch begins with the number of bytes that follow that u32. The conditions are the rest of the body.
@@ -99,8 +112,8 @@ func ParseConditional(body []byte, version uint8) (b Batch, c Conditions, err er
 	}
 	d := decoder{what: "PUBLISH", b: body[size:]}
 	bits := d.u8("bits")
-	// Version 1 allows only the mask of AtOffset. Version 2 needs exactly one KeyCondition, and allows OnlyHere.
-	if version == 1 {
+	// Version 2 needs exactly one KeyCondition, and allows OnlyHere. The others allow only the mask of AtOffset.
+	if version != 2 {
 		c.AtOffset = bits == conditionAtOffset
 		bits &^= conditionAtOffset
 	} else {
@@ -109,10 +122,13 @@ func ParseConditional(body []byte, version uint8) (b Batch, c Conditions, err er
 	}
 	c.Skipped = d.uvarint("skipped")
 	c.Offset = d.uvarint("offset")
+	if version == 3 {
+		d.origins(&c, b.Count)
+	}
 	c.IDs = d.rest()
 	switch {
 	case d.err != nil:
-	case version == 1 && bits != 0, version == 2 && c.Key != KeyAt && c.Key != KeyFree:
+	case version != 2 && bits != 0, version == 2 && c.Key != KeyAt && c.Key != KeyFree:
 		d.fail("undefined bits %#x in version %d", bits, version)
 	case c.Key != 0 && b.Count != 1:
 		d.fail("a condition on the key of %d records", b.Count)
@@ -122,6 +138,8 @@ func ParseConditional(body []byte, version uint8) (b Batch, c Conditions, err er
 		d.fail("%d sequences skipped before %d", c.Skipped, b.Sequence)
 	case len(c.IDs) > 0 && (b.Count > MaxIDs || len(c.IDs) != IDBytes*int(b.Count)):
 		d.fail("ids of %d bytes for %d records, limit %d records", len(c.IDs), b.Count, MaxIDs)
+	case c.originWithoutID():
+		d.fail("a record has a source, and no id")
 	}
 	return b, c, d.done()
 }

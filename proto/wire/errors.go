@@ -10,7 +10,7 @@ import (
 // error is retriable depends on the frame's Bits, never on a table of the client.
 type Code uint16
 
-// These are the codes of version 1. docs/protocol.md explains what a client must do for each.
+// These are the codes. docs/protocol.md explains what a client must do for each.
 const (
 	CodeInternal        Code = 1  // the node failed; its log has the details
 	CodeMalformed       Code = 2  // bytes that cannot be decoded
@@ -45,6 +45,8 @@ const (
 	CodeWrongOffset     Code = 49 // UNEXPECTED_OFFSET: the batch would not get the offset that it must get
 	CodeDuplicate       Code = 50 // records are stored already; only for metrics, because the client gets DUPLICATES
 	CodeKeyChanged      Code = 51 // the newest record of a key is not the one that a condition names
+	CodeSourceFinished  Code = 52 // the work from which a record comes is finished, so the record is not stored
+	CodeSourceConflict  Code = 53 // an import has stored another record with this sequence
 	CodeOffsetRange     Code = 60 // below the log start, or above the leader's high watermark
 	CodeDataLoss        Code = 61 // the range is damaged, and there is no good copy
 	CodeCredit          Code = 62 // more credit than the limit
@@ -87,6 +89,8 @@ var codeNames = map[Code]string{
 	CodeWrongOffset:     "UNEXPECTED_OFFSET",
 	CodeDuplicate:       "DUPLICATE",
 	CodeKeyChanged:      "KEY_CHANGED",
+	CodeSourceFinished:  "SOURCE_FINISHED",
+	CodeSourceConflict:  "SOURCE_CONFLICT",
 	CodeOffsetRange:     "OFFSET_RANGE",
 	CodeDataLoss:        "DATA_LOSS",
 	CodeCredit:          "CREDIT",
@@ -143,6 +147,7 @@ const (
 //     watermark for one above
 //   - UNEXPECTED_OFFSET: the offset that the batch would get
 //   - KEY_CHANGED: the offset after the newest record of the key; 0 if it has none
+//   - SOURCE_FINISHED and SOURCE_CONFLICT: the sequence of the first refused record in its source
 //   - DATA_LOSS: the first offset after the lost records
 //   - TOO_LARGE, LIMIT, IN_FLIGHT and CREDIT: the limit
 //   - NOT_HELD: the number of the CONSUMED frame that this error answers; a member's first one has number 1
@@ -250,6 +255,18 @@ func (e *Error) Decode(body []byte) error {
 		d.fail("undefined bits %#x", uint8(e.Bits))
 	}
 	return d.done()
+}
+
+// Bitmap returns Error.Records for the records at these ascending positions of a batch.
+func Bitmap(records []uint32) string {
+	if len(records) == 0 {
+		return ""
+	}
+	bits := make([]byte, records[len(records)-1]/8+1)
+	for _, i := range records {
+		bits[i/8] |= 1 << (i % 8)
+	}
+	return string(bits)
 }
 
 // SubjectRemoved is the Value of SUBJECT_MISMATCH if the stream has captured the subject before.

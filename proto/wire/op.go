@@ -5,7 +5,7 @@ import "fmt"
 // Op is the kind of a frame.
 type Op uint8
 
-// These are the ops of version 1. Their numbers are never reused.
+// These are the ops. Their numbers are never reused.
 const (
 	OpHello    Op = 1  // to node: versions, role, limits and credentials of the client
 	OpWelcome  Op = 2  // to client: the agreed version and limits
@@ -30,6 +30,8 @@ const (
 	OpDistance Op = 38 // to client: the round trip between the leader and its followers; needs FeatureLinks
 	OpAnnounce Op = 39 // to node: the producer's next batch is large; this and the next need FeatureLarge
 	OpContinue Op = 40 // to client: send the batch that was announced
+	OpImport   Op = 41 // to node: asks for the progress of an import, or raises it; this and the next need VersionSources
+	OpImported Op = 42 // to client: answers IMPORT
 	OpFetch    Op = 48
 	OpRecords  Op = 49 // to client: answers FETCH, and carries the records of subscriptions
 	OpSub      Op = 50 // SUBSCRIBE
@@ -94,6 +96,8 @@ var opNames = [256]string{
 	OpAnnounce: "ANNOUNCE",
 	OpContinue: "CONTINUE",
 	OpRemovals: "REMOVALS",
+	OpImport:   "IMPORT",
+	OpImported: "IMPORTED",
 }
 
 // String returns the name that docs/protocol.md uses.
@@ -104,5 +108,5 @@ func (o Op) String() string {
 	return fmt.Sprintf("OP(%d)", uint8(o))
 }
 
-// Known reports whether version 1 defines o.
+// Known reports whether the protocol defines o.
 func (o Op) Known() bool { return opNames[o] != "" }

@@ -16,6 +16,8 @@ const (
 // sends it after the OK of CONSUME, and after each change.
 //
 //	ConsumerConfig | Committed uvarint | Time uvarint | ID uvarint | Revision uvarint
+//
+// Version 1 (VersionSources) adds Generation uvarint, which is not 0.
 type Stored struct {
 	Config    ConsumerConfig
 	Committed uint64 // all records below this offset are committed or acked
@@ -24,22 +26,39 @@ type Stored struct {
 	// ID differs from that of any other consumer, and Revision rises with each change. Both are 0 if the catalog does not
 	// have the consumer.
 	ID, Revision uint64
+
+	Generation uint64 // for the Source of the member's results; 0: the body has version 0
 }
 
 // AppendTo appends a STORED frame; corr is the member.
 func (s *Stored) AppendTo(dst []byte, corr uint32) []byte {
-	dst, at := begin(dst, OpStored, 0, corr)
+	version := min(s.Generation, 1)
+	dst, at := begin(dst, OpStored, Flags(version<<4), corr)
 	dst = binary.AppendUvarint(binary.AppendUvarint(s.Config.append(dst), s.Committed), s.Time)
-	return end(binary.AppendUvarint(binary.AppendUvarint(dst, s.ID), s.Revision), at)
+	dst = binary.AppendUvarint(binary.AppendUvarint(dst, s.ID), s.Revision)
+	if version == 1 {
+		dst = binary.AppendUvarint(dst, s.Generation)
+	}
+	return end(dst, at)
 }
 
-// Decode decodes the body of a STORED.
-func (s *Stored) Decode(body []byte) error {
+// Decode decodes the body of a STORED of version 0.
+func (s *Stored) Decode(body []byte) error { return s.DecodeVersion(body, 0) }
+
+// DecodeVersion decodes the body of a STORED of version 0 or 1.
+func (s *Stored) DecodeVersion(body []byte, version uint8) error {
 	d := decoder{what: "STORED", b: body}
 	s.Config = d.consumerConfig()
 	s.Committed = d.uvarint("committed")
 	s.Time = d.uvarint("time")
 	s.ID = d.uvarint("id")
 	s.Revision = d.uvarint("revision")
+	s.Generation = 0
+	if version > 0 {
+		s.Generation = d.uvarint("generation")
+	}
+	if d.err == nil && min(s.Generation, 1) != uint64(version) {
+		d.fail("generation %d in version %d", s.Generation, version)
+	}
 	return d.done()
 }

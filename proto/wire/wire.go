@@ -1,4 +1,4 @@
-// Package wire encodes and decodes the frames of docs/protocol.md, version 1. It does no I/O.
+// Package wire encodes and decodes the frames of docs/protocol.md. It does no I/O.
 //
 // A connection begins with the four bytes of Magic, which the side that dialled
 // sends once. After that, both sides send frames. Integers are little-endian:
@@ -28,7 +28,7 @@ package wire
 // Magic is sent first on every connection. No text, TLS record or HTTP request begins with its first byte.
 const Magic = "\xd7TWP"
 
-// Version is the protocol version of this package.
+// Version is the protocol version that every client and node speaks. VersionSources is the newest one.
 const Version = 1
 
 // Sizes that are part of the protocol, in bytes.

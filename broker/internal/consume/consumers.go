@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/sources"
 )
 
 // Consumers holds the node-wide state of consumer groups and queues. Partition holds the state of one partition.
@@ -44,6 +45,7 @@ type Consumers struct {
 	pumpSlots       chan struct{}             // a semaphore that limits how many queues read at once
 	stalledSince    atomic.Pointer[time.Time] // see WatchProgress
 	idleKafkaGroups idleGroups
+	sourceWatch     sourceWatch
 	redriving       sync.Map // the partitions in which a redrive runs
 
 	// The lag metrics, as WatchBacklogs has last counted them.
@@ -57,6 +59,10 @@ func New(nodeEnv *env.Env, ps *peer.Peers, rs *replica.Replicas) *Consumers {
 	cs.pumpSlots = make(chan struct{}, pumpsAtOnce)
 	cs.Strays = make(chan struct{}, 1)
 	cs.catalogChanged = make(chan struct{}, 1)
+	cs.sourceWatch.due = make(chan struct{}, 1)
+	cs.sourceWatch.known = make(map[sources.Key]*watchedSource)
+	cs.sourceWatch.releasing = make(map[*replica.Partition]bool)
+	peer.Handle(cs.peers, peer.AskEnded, cs.endedHere)
 	peer.Handle(cs.peers, peer.AskConsumers, cs.consumersAndLeads)
 	peer.Handle(cs.peers, peer.AskOffsets, cs.offsetsHere)
 	peer.Handle(cs.peers, peer.AskRedrive, cs.redriveHere)

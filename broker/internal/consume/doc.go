@@ -10,6 +10,7 @@
 //	consumer groups      ownership.go, owners.go, recall.go, rejoin.go
 //	queues               queue.go, pump.go, frames.go; roster.go and claims.go after an election
 //	dead letters         deadletter.go, redrive.go; letters.go has their format
+//	results of Forward   sources.go, sourcewatch.go
 //	operators            ask.go asks all nodes, and answer.go answers with describe.go or change.go
 //	backups and mirrors  save.go, restore.go, mirror.go
 //	other protocols      kafka*.go, nats*.go

@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/sources"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -46,6 +47,7 @@ type Workspace struct {
 	ids         []byte              // the result of scopeIDs
 	hashInput   []byte              // scratch of scopeIDs
 	keys        raft.Keys           // the result of keysOf
+	sources     []sources.Ref       // the result of sourcesOf
 	headers     []wire.Header       // scratch of checkDelays
 }
 
@@ -108,19 +110,19 @@ func checkSizes(st *catalog.Stream, b *wire.Batch, raw []byte) error {
 		return nil
 	}
 	var refusal *wire.Error
-	refused := make([]byte, (b.Count+7)/8) // a bitmap
+	var refused []uint32
 	it := b.Iterate(raw)
 	for rec := (wire.Record{}); it.Next(&rec); {
 		size := wire.Size{Record: rec.Size(), Batch: len(b.Bytes)}
 		if e, large := errors.AsType[*wire.Error](st.RecordLimit.Check(st.Name, size)); large {
 			refusal = cmp.Or(refusal, e)
-			refused[rec.OffsetDelta/8] |= 1 << (rec.OffsetDelta % 8)
+			refused = append(refused, rec.OffsetDelta)
 		}
 	}
 	if refusal == nil {
 		return nil
 	}
-	refusal.Records = string(refused)
+	refusal.Records = wire.Bitmap(refused)
 	return refusal
 }
 

@@ -32,6 +32,7 @@ type Producer struct {
 
 	scattered  bool // Scatter has marked the stream; see ErrNotScattered
 	rate       rateState
+	named      namedSources
 	admittedIn *catalog.Stream // the stream as it was at the last Admit
 
 	window   time.Duration   // the deduplication window that NATS clients have set
@@ -50,10 +51,7 @@ func NewLargeBuffer(size int) *LargeBuffer { return raft.NewLargeBuffer(size) }
 // Open returns a Producer for a partition. If the client asks for a new id, the caller then calls Mint.
 func (c *Caller) Open(o *wire.Open) (*Producer, error) {
 	en := c.engine
-	if err := c.MayKnow(o.Stream); err != nil {
-		return nil, err
-	}
-	part, err := en.replicas.Find(o.Stream, o.Partition)
+	part, err := c.Find(o.Stream, o.Partition)
 	if err != nil {
 		return nil, err
 	}
@@ -88,6 +86,14 @@ func (c *Caller) Open(o *wire.Open) (*Producer, error) {
 	}
 	client := cmp.Or(c.id.Name, "anonymous clients of "+st.Name) // so one stream cannot take all the memory
 	return &Producer{ID: o.Producer, Epoch: o.Epoch, engine: en, part: part, gate: gate{caller: c}, client: client}, nil
+}
+
+// Find returns this node's replica of a partition, if the client may know of its stream.
+func (c *Caller) Find(stream uint64, partition uint32) (*replica.Partition, error) {
+	if err := c.MayKnow(stream); err != nil {
+		return nil, err
+	}
+	return c.engine.replicas.Find(stream, partition)
 }
 
 // LatestOf returns the stream of a partition as the catalog has it. The partition applies an update a moment later.
@@ -165,6 +171,10 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 	if conditions != nil {
 		conditions.IDs = w.scopeIDs(b, raw, conditions.IDs, p.StreamIDs)
 	}
+	refs, err := p.sourcesOf(w, conditions)
+	if err != nil {
+		return err
+	}
 	if err := p.admitKeys(b, raw); err != nil {
 		return err
 	}
@@ -176,6 +186,7 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 		Count:    b.Count,
 		Kafka:    p.Kafka,
 		If:       conditions,
+		Sources:  refs,
 		Keys:     keys,
 		Client:   p.client,
 	}

@@ -111,6 +111,7 @@ func startOnce(
 	n.background.Go(n.Consumers.FollowCatalog)
 	n.background.Go(n.Definer.Run)
 	n.background.Go(n.Consumers.WatchBacklogs)
+	n.background.Go(n.Consumers.WatchSources)
 	n.background.Go(n.Jobs.WatchTraffic)
 	n.background.Go(n.Manager.RunForecasts)
 	n.background.Go(n.Manager.KeepHistory)

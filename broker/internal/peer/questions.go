@@ -97,6 +97,9 @@ const (
 	AskSteps  Question = 111 // nothing; the steps in the series that the node keeps
 )
 
+// AskEnded sends a partition and a consumer. The answer has the records that the consumer has finished there.
+const AskEnded Question = 120
+
 // AskRestoreAhead sends an api.Restore with After, as Raw; see engine.encodeAhead. The answer is the same as for
 // AskRestore.
 const AskRestoreAhead Question = 95

@@ -68,5 +68,6 @@ type Hooks struct {
 	Attach    func(*Partition) Attachment
 	OnChange  func()        // partitions were opened or closed, or serve a change, or have another leader
 	OnLead    func()        // this node begins to lead a partition, or stops
+	OnSources func()        // see raft.PartitionConfig.SourcesDue
 	OnCutOff  func(is bool) // the node is cut off, or is not any more
 }

@@ -256,6 +256,7 @@ func (rs *Replicas) raftConfig(
 		Committed:   rs.Hooks.Committed,
 		Lost:        p.knownLost,
 		Advanced:    p.Advanced,
+		SourcesDue:  rs.Hooks.OnSources,
 		ReadersWait: p.ReadersWait,
 		Budget:      rs.disk.Budget,
 		Bulk:        &rs.Bulk,

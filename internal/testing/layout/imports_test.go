@@ -13,7 +13,7 @@ var mayImport = map[string][]string{
 	"./proto":         {},
 	"./storage":       {},
 	"./deploy":        {},
-	"./raft":          {"./storage", "./proto/wire", "./internal/network", "./internal/pacing"},
+	"./raft":          {"./storage", "./proto/wire", "./internal/network", "./internal/pacing", "./internal/sources"},
 	"./docs/examples": {"./client/go", "./proto"},
 }
 

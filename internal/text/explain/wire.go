@@ -129,6 +129,12 @@ var wireEntries = []Entry{
 		"The record was to be stored only if the newest record of its key was a certain one, or if the key had no value. " +
 			"Another client has changed the key. Nothing was stored.",
 		"Read the key again, and decide whether the change still applies."},
+	{Wire(52), "the work is finished",
+		"A result has arrived after its consumer had finished the record, or a line after its import had finished it. It is not stored.",
+		"Nothing, if another worker or another run has done that work. Publish results before the ack or commit."},
+	{Wire(53), "the import has stored another record",
+		"An import with this id has stored another line with this number, so the input differs from that of an earlier run.",
+		"Use another id for another input."},
 	{Wire(60), "offset out of range",
 		"The offset is below the first record that the partition keeps, or above the next one that it will store.",
 		"Read with --from first, or look at the available offsets with `tidewire stream show NAME`."},

@@ -34,6 +34,8 @@
 //	6     3        records with the offsets of another log (restored.go)
 //	7     4        as 5, and after the ids an i64 above 0: for how many ms the partition keeps ids
 //	8     5        age mark
+//	9     6        as 5, and after the ids: the marks of package sources | their size u32 | an i64 as in 7, or 0
+//	10    6        commands of package sources, after a header of zeros
 //
 // A descriptor with Producer 0 belongs to a batch that is not deduplicated. A log start entry has the same header with
 // every number zero. In place of the batches it has an offset (u64): the offset at which the log now starts. A control

@@ -19,7 +19,7 @@ const (
 	IDBytes         = 20
 	logStartBytes   = HeaderBytes + 8
 	ageMarkBytes    = HeaderBytes + 16
-	MaxEntryVersion = 5
+	MaxEntryVersion = 6
 )
 
 var (
@@ -39,18 +39,24 @@ const (
 	KindRestored Kind = 6 // records with the offsets of another log (restored.go)
 	KindWindow   Kind = 7 // as KindIDs, and then for how long the partition keeps ids
 	KindAgeMark  Kind = 8 // a reading of the stopwatch (partition_age.go)
+
+	KindSources        Kind = 9  // as KindIDs, and some records have sources (sources.go)
+	KindSourceCommands Kind = 10 // commands of package sources
 )
 
 // HasRecords reports whether entries of this kind have records.
 func (k Kind) HasRecords() bool { return k == KindData || k.HasIDs() }
 
 // HasIDs reports whether entries of this kind have ids.
-func (k Kind) HasIDs() bool { return k == KindIDs || k == KindWindow }
+func (k Kind) HasIDs() bool { return k == KindIDs || k == KindWindow || k == KindSources }
 
-// windowBytes returns how many bytes come after the ids.
-func (k Kind) windowBytes() int {
-	if k == KindWindow {
+// trailerBytes returns how many bytes come after the ids. payload has at least HeaderBytes.
+func (k Kind) trailerBytes(payload []byte) uint64 {
+	switch k {
+	case KindWindow:
 		return 8
+	case KindSources:
+		return sourcesFixedBytes + uint64(binary.LittleEndian.Uint32(payload[len(payload)-sourcesFixedBytes:]))
 	}
 	return 0
 }
@@ -59,6 +65,8 @@ func (k Kind) windowBytes() int {
 // version.
 func (k Kind) version() uint8 {
 	switch {
+	case k >= KindSources:
+		return 6
 	case k >= KindAgeMark:
 		return 5
 	case k >= KindWindow:
@@ -141,7 +149,7 @@ func ParseHeader(b []byte) (Header, error) {
 		return Header{}, rpc.Malformed("entry", "kind %d in version %d", h.Kind, b[0])
 	}
 	switch h.Kind {
-	case KindData, KindIDs, KindWindow:
+	case KindData, KindIDs, KindWindow, KindSources:
 		if !h.regionWithin(MaxEntryBytes) {
 			return Header{}, rpc.Malformed("entry", "batches of %d bytes, limit %d", h.Region, MaxEntryBytes)
 		}
@@ -150,13 +158,13 @@ func ParseHeader(b []byte) (Header, error) {
 		if !chained || !hasRecords {
 			return Header{}, rpc.Malformed("entry", "impossible header %+v", h)
 		}
-		want := HeaderBytes + uint64(h.Region) + DescriptorBytes*uint64(h.Batches) + uint64(h.Kind.windowBytes())
+		want := HeaderBytes + uint64(h.Region) + DescriptorBytes*uint64(h.Batches) + h.Kind.trailerBytes(b)
 		ids := int64(len(b)) - int64(want)
 		if ids < 0 || (ids > 0) != h.Kind.HasIDs() || ids%IDBytes != 0 {
 			return Header{}, rpc.Malformed("entry", "%d bytes, but the header says %d", len(b), want)
 		}
-		if h.Kind == KindWindow && Window(b) <= 0 {
-			return Header{}, rpc.Malformed("entry", "a window of %d ms", Window(b))
+		if window := Window(b, h); window < 0 || h.Kind == KindWindow && window == 0 {
+			return Header{}, rpc.Malformed("entry", "a window of %d ms", window)
 		}
 		return h, nil
 	case KindLogStart:
@@ -169,8 +177,8 @@ func ParseHeader(b []byte) (Header, error) {
 			return Header{}, rpc.Malformed("entry", "impossible age mark of %d bytes", len(b))
 		}
 		return h, nil
-	case KindControl:
-		if n := len(b) - HeaderBytes; n == 0 || n > MaxEntryBytes || h != (Header{Kind: KindControl}) {
+	case KindControl, KindSourceCommands:
+		if n := len(b) - HeaderBytes; n == 0 || n > MaxEntryBytes || h != (Header{Kind: h.Kind}) {
 			return Header{}, rpc.Malformed("entry", "impossible control entry of %d bytes", len(b))
 		}
 		return h, nil
@@ -196,8 +204,8 @@ func (h *Header) regionWithin(limit uint32) bool {
 func checkDescriptors(b []byte, h Header) error {
 	var sum uint64
 	ids := IDs(b, h)
-	for at := HeaderBytes + int(h.Region); at < len(b)-len(ids)-h.Kind.windowBytes(); at += DescriptorBytes {
-		count := binary.LittleEndian.Uint32(b[at+18:])
+	for i := range int(h.Batches) {
+		count := DescriptorAt(b, h, i).Count
 		if count == 0 {
 			return rpc.Malformed("entry", "a batch without records")
 		}

@@ -19,12 +19,16 @@ func AppendID(b []byte, e ID) []byte {
 
 // IDs returns the encoded ids of an entry that ParseHeader accepted.
 func IDs(payload []byte, h Header) []byte {
-	return payload[HeaderBytes+int(h.Region)+DescriptorBytes*int(h.Batches) : len(payload)-h.Kind.windowBytes()]
+	end := len(payload) - int(h.Kind.trailerBytes(payload))
+	return payload[HeaderBytes+int(h.Region)+DescriptorBytes*int(h.Batches) : end]
 }
 
-// Window returns the window at the end of an entry of KindWindow, in ms.
-func Window(payload []byte) int64 {
-	return int64(binary.LittleEndian.Uint64(payload[len(payload)-KindWindow.windowBytes():]))
+// Window returns for how many ms an entry tells the partition to keep ids, or 0 if it does not.
+func Window(payload []byte, h Header) int64 {
+	if h.Kind != KindWindow && h.Kind != KindSources {
+		return 0
+	}
+	return int64(binary.LittleEndian.Uint64(payload[len(payload)-8:]))
 }
 
 // NextID decodes the first of the ids b.

@@ -75,6 +75,7 @@ func ToWire(err error) *wire.Error {
 		offset     *raft.OffsetError
 		key        *raft.KeyError
 		duplicate  *raft.DuplicateError
+		source     *raft.SourceError
 		stream     *catalog.StreamError
 	)
 	const retry, noRetry = true, false
@@ -132,6 +133,8 @@ func ToWire(err error) *wire.Error {
 			Message: fmt.Sprintf("the next offset of the partition is %d, not %d", offset.Next, offset.Expected)}
 	case errors.As(err, &key):
 		return &wire.Error{Code: wire.CodeKeyChanged, Value: uint64(key.Newest.End), Message: prose.Unprefixed(key, "raft")}
+	case errors.As(err, &source):
+		return sourceRefusal(source)
 	case errors.As(err, &duplicate):
 		return newError(wire.CodeDuplicate, noRetry) // the client gets DUPLICATES instead
 	case errors.Is(err, raft.ErrRepeatedID):

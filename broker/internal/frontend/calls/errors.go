@@ -34,6 +34,8 @@ var grpcCodes = map[wire.Code]codes.Code{
 	wire.CodeOffsetRange:     codes.OutOfRange,
 	wire.CodeDataLoss:        codes.DataLoss,
 	wire.CodeKeyChanged:      codes.Aborted,
+	wire.CodeSourceFinished:  codes.FailedPrecondition,
+	wire.CodeSourceConflict:  codes.FailedPrecondition,
 	wire.CodeConsumerExists:  codes.FailedPrecondition,
 	wire.CodeNoDeadLetters:   codes.FailedPrecondition,
 	wire.CodeFenced:          codes.Aborted,

@@ -185,7 +185,11 @@ func (m *consumption) sendSettings() {
 		}
 	}
 	if s := m.session; s.features&wire.FeatureRejoin != 0 {
-		s.out = m.member.Stored().AppendTo(s.output(), m.corr)
+		stored := m.member.Stored()
+		if s.knowsSources() {
+			stored.Generation = m.member.Generation()
+		}
+		s.out = stored.AppendTo(s.output(), m.corr)
 	}
 }
 

@@ -25,6 +25,18 @@ var neededFeatures = [...][]wire.Features{
 	wire.OpConsumed: {wire.FeatureConsumers},
 }
 
+// mayGet reports whether the protocol version and the features of the session have the op and the version of a frame.
+func (s *session) mayGet(f wire.Frame) bool {
+	const publishWithSources = 3
+	switch {
+	case f.Op == wire.OpPublish && f.Version == publishWithSources, f.Op == wire.OpImport && f.Version == 0:
+		return s.knowsSources()
+	case f.Op == wire.OpAnnounce && !s.knowsLarge():
+		return false
+	}
+	return f.Op.Known() && (f.Version == 0 || featuresAllow(s.features, f))
+}
+
 // featuresAllow reports whether a client with these features may send a frame whose Version is above 0.
 func featuresAllow(has wire.Features, f wire.Frame) bool {
 	if int(f.Op) >= len(neededFeatures) {

@@ -58,12 +58,12 @@ func (s *session) hello(f wire.Frame) error {
 		return &wire.Error{Code: wire.CodeState, Message: "HELLO came twice: wait for WELCOME"}
 	case f.Corr != 0:
 		return &wire.Error{Code: wire.CodeState, Message: "HELLO must have Corr 0, which is the connection itself"}
-	case h.MinVersion > wire.Version:
+	case h.MinVersion > wire.VersionSources:
 		return &wire.Error{
 			Code:  wire.CodeUnsupported,
-			Value: wire.Version,
-			Message: fmt.Sprintf("the client speaks protocol versions %d to %d, this node speaks %d", h.MinVersion,
-				h.MaxVersion, wire.Version),
+			Value: wire.VersionSources,
+			Message: fmt.Sprintf("the client speaks protocol versions %d to %d, this node speaks %d to %d", h.MinVersion,
+				h.MaxVersion, wire.Version, wire.VersionSources),
 		}
 	case h.Cluster != [16]byte{} && h.Cluster != srv.Identity.Cluster:
 		return &wire.Error{
@@ -96,10 +96,11 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 		}
 	}
 	s.frameLimit = int(h.FrameLimit)
+	s.version = min(h.MaxVersion, wire.VersionSources)
 	s.features = h.Features & servedFeatures
 	s.conversations = make(map[uint32]conversation)
 	w := wire.Welcome{
-		Version:         wire.Version,
+		Version:         s.version,
 		Features:        s.features,
 		Cluster:         srv.Identity.Cluster,
 		Node:            srv.Identity.Node,

@@ -110,6 +110,11 @@ func (s *session) handle(f wire.Frame) (err error) {
 		if err = q.Decode(f.Body); err == nil {
 			err = s.lag(f.Corr, q)
 		}
+	case wire.OpImport:
+		var m wire.Import
+		if err = m.Decode(f.Body); err == nil {
+			err = s.importRequest(f.Corr, &m)
+		}
 	case wire.OpSub:
 		var q wire.Subscribe
 		if err = q.DecodeVersion(f.Body, f.Version); err == nil {

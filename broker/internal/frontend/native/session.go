@@ -58,6 +58,7 @@ type session struct {
 	conversationRules *access.Rules  // the ACLs by which open conversations were last checked
 	identityRules     *access.Rules  // the ACLs by which the identity was last checked
 	frameLimit        int            // the largest frame Length that the client accepts
+	version           uint8          // of the protocol
 	features          wire.Features  // those that both sides have
 	advertised        advertisedLimits
 	countedAsNative   bool // it is counted in the gauge of native connections
@@ -118,12 +119,11 @@ func (s *session) knowsReplicas() bool { return s.features&wire.FeatureReplicas 
 
 // frame serves one frame after WELCOME. If it returns an error, the error ends the connection.
 func (s *session) frame(f wire.Frame) error {
-	unknownOp := !f.Op.Known() || (f.Op == wire.OpAnnounce && !s.knowsLarge())
-	if unknownOp || (f.Version != 0 && !featuresAllow(s.features, f)) {
+	if !s.mayGet(f) {
 		s.refuseMisplaced(f.Corr, &wire.Error{
 			Code:    wire.CodeUnsupported,
 			Bits:    wire.ErrorEndsCorr,
-			Message: fmt.Sprintf("%s with version %d is unknown in protocol version %d", f.Op, f.Version, wire.Version),
+			Message: fmt.Sprintf("%s with version %d is unknown in protocol version %d", f.Op, f.Version, s.version),
 		})
 		return nil
 	}
@@ -158,7 +158,8 @@ func (s *session) frame(f wire.Frame) error {
 		return s.pong(f)
 	case wire.OpClose, wire.OpUnsub:
 		return s.closeFrame(f)
-	case wire.OpMetadata, wire.OpCreate, wire.OpDelete, wire.OpOpen, wire.OpFetch, wire.OpSub, wire.OpConsume, wire.OpLag:
+	case wire.OpMetadata, wire.OpCreate, wire.OpDelete, wire.OpOpen, wire.OpFetch, wire.OpSub, wire.OpConsume, wire.OpLag,
+		wire.OpImport:
 		return s.request(f)
 	case wire.OpConsumed:
 		return s.consumed(f)

@@ -13,12 +13,14 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// A job that comes again stores only the results that are missing, as long as their stream remembers the ids.
+// While the cluster holds the data format of 0.3.0, a job that is redelivered stores only the results that are missing
+// as long as their stream remembers the ids.
 func TestForwardWithinWindow(t *testing.T) {
 	t.Parallel()
 	var ahead atomic.Int64
 	clock := func(c *env.Config) {
 		c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+		c.MaxFormat = catalog.FloorFormat
 	}
 	dir := t.TempDir()
 	n := StartNode(t, dir, clock, ServeNATS)

@@ -1,0 +1,163 @@
+package sources
+
+import (
+	"encoding/binary"
+	"math"
+
+	"github.com/tidewire/tidewire/internal/record/offsets"
+)
+
+// The codes of the commands; see the package comment.
+const (
+	opRelease = 1
+	opForget  = 2
+	opFinish  = 3
+	opRestore = 4
+)
+
+// Progress is what the leader of an input partition says of a consumer.
+type Progress struct {
+	Generation uint64      // 0: the consumer does not exist there
+	Ended      offsets.Set // the records that it has finished
+}
+
+// maxReleased is how many ranges one release has. With it, a command has less than 512 KiB.
+const maxReleased = 1 << 14
+
+// Release returns the commands that remove what a consumer's progress has made needless: the pins of finished records
+// and of other generations, or the whole source. Each has less than 512 KiB.
+//
+// before is where the partition ended before the caller asked for the progress. Newer records may belong to work that
+// began afterwards, so the commands keep their pins.
+func (t *Table) Release(k Key, progress Progress, before uint64) (commands [][]byte) {
+	s := t.find(k)
+	switch {
+	case s == nil:
+		return nil
+	case progress.Generation == 0:
+		return [][]byte{binary.AppendUvarint(k.append([]byte{opForget}), before)}
+	}
+	var ended offsets.Set // those ranges of the progress that have a pin
+	outdated := false
+	rest := progress.Ended
+	s.ascend(Pin{}, func(p Pin) bool {
+		for len(rest) > 0 && rest[0].End <= p.Sequence {
+			rest = rest[1:]
+		}
+		switch {
+		case p.Offset >= before:
+		case len(rest) > 0 && rest[0].Start <= p.Sequence:
+			ended.Append(rest[0])
+		case p.outdatedBy(progress.Generation):
+			outdated = true
+		}
+		return true
+	})
+	for len(ended) > 0 || outdated {
+		n := min(len(ended), maxReleased)
+		b := binary.AppendUvarint(k.append([]byte{opRelease}), before)
+		b = binary.AppendUvarint(b, progress.Generation)
+		commands = append(commands, appendSet(b, ended[:n]))
+		ended = ended[n:]
+		outdated = false
+	}
+	return commands
+}
+
+func (p Pin) outdatedBy(generation uint64) bool {
+	return p.Generation != 0 && p.Generation != generation
+}
+
+// Finish returns the command that raises Finished of an import.
+func Finish(k Key, finished uint64, digest []byte) []byte {
+	b := binary.AppendUvarint(k.append([]byte{opFinish}), finished)
+	return appendString(b, string(digest))
+}
+
+// Restore returns the command that adds a source from a backup, or more pins to it. end is the offset after the last
+// record that was restored, and now the time in Unix ms.
+func Restore(s Saved, end uint64, now int64) []byte {
+	if s.End > end && s.IsImport() { // some of the finished records are missing
+		s.Finished = 0
+		s.Digest = ""
+	}
+	s.End = min(s.End, end)
+	s.Restored = now
+	var pins []Pin
+	for _, p := range s.Pins {
+		p.Generation = 0
+		repeated := len(pins) > 0 && !pinBefore(pins[len(pins)-1], p)
+		if p.Offset < end && !repeated {
+			pins = append(pins, p)
+		}
+	}
+	s.Pins = pins
+	return s.Append([]byte{opRestore})
+}
+
+// Apply applies commands. Error: ErrFormat. The table must not be used after that.
+func (t *Table) Apply(commands []byte) error {
+	d := decoder{b: commands}
+	for len(d.b) > 0 {
+		switch op := d.number(); op {
+		case opRelease:
+			t.release(&d)
+		case opForget:
+			s := t.find(d.key())
+			before := d.number()
+			if d.err == nil && s != nil && s.End <= before {
+				t.drop(s)
+			}
+		case opFinish:
+			t.finish(&d)
+		case opRestore:
+			if saved := d.saved(); d.err == nil {
+				t.restore(&saved)
+			}
+		default:
+			d.fail("command %d", op)
+		}
+	}
+	t.forgetImports()
+	return d.err
+}
+
+func (t *Table) release(d *decoder) {
+	s := t.find(d.key())
+	before := d.number()
+	generation := d.number()
+	ended := d.set()
+	if d.err == nil && s != nil {
+		t.unpin(s, math.MaxUint64, func(p Pin) bool {
+			return p.Offset < before && (p.outdatedBy(generation) || ended.Has(p.Sequence))
+		})
+	}
+}
+
+func (t *Table) finish(d *decoder) {
+	k := d.key()
+	finished := d.number()
+	digest := d.digest()
+	if d.err != nil || !k.IsImport() {
+		return
+	}
+	if s := t.use(k); finished > s.Finished {
+		t.unpin(s, finished, func(Pin) bool { return true })
+		s.Finished = finished
+		s.Digest = digest
+	}
+}
+
+// restore adds a saved source to what the table has of it.
+func (t *Table) restore(saved *Saved) {
+	s := t.use(saved.Key)
+	if saved.Finished > s.Finished {
+		s.Finished = saved.Finished
+		s.Digest = saved.Digest
+	}
+	s.End = max(s.End, saved.End)
+	s.Restored = saved.Restored
+	for _, p := range saved.Pins {
+		t.pin(s, p)
+	}
+}
