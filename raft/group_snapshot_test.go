@@ -86,6 +86,7 @@ func FuzzState(f *testing.F) {
 	f.Add(stateWithIDs(nil).encode())
 	f.Add(stateWithWindow().encode())
 	f.Add(stateWithAges().encode())
+	f.Add(stateWithSources().encode())
 	f.Add(stateWithIDs([]byte("data")).encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if b == nil {

@@ -30,6 +30,9 @@ func keepBooks(addresses string) {
 	if err != nil {
 		log.Fatal(err)
 	}
+	if stage := os.Getenv(stageIs); stage != "" {
+		runStage(ctx, c, stage)
+	}
 	entries := func(transfer client.Record) []client.Message {
 		var from, to string
 		var amount int

@@ -3,17 +3,14 @@
 package test
 
 import (
-	"bufio"
+	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
-	"os/exec"
 	"strconv"
-	"sync/atomic"
 	"testing"
+	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/testing/harness"
@@ -32,45 +29,12 @@ func TestForward(t *testing.T) {
 		j.NewStream(t, cluster.Addresses())
 	}
 	ctx, c := harness.Context(t), harness.Connect(t, cluster.Addresses(), client.WithDialer(streams[0].Dial))
-	var begun atomic.Int64
-	progress := make(chan struct{}, 1)
-	start := func() (kill func()) {
-		worker := exec.Command(os.Args[0], harness.Certificates(t))
-		worker.Env, worker.Stderr = append(os.Environ(), bookkeeperAt+"="+cluster.Addresses()), os.Stderr
-		_, inErr := worker.StdinPipe()
-		out, outErr := worker.StdoutPipe()
-		if err := errors.Join(inErr, outErr, worker.Start()); err != nil {
-			t.Fatal(err)
-		}
-		ended := make(chan struct{})
-		go func() {
-			defer close(ended)
-			for lines := bufio.NewScanner(out); lines.Scan(); {
-				begun.Add(1)
-				select {
-				case progress <- struct{}{}:
-				default:
-				}
-			}
-		}()
-		return func() {
-			_ = worker.Process.Kill()
-			<-ended
-			if _ = worker.Wait(); worker.ProcessState.Exited() {
-				t.Error("a worker has ended by itself")
-			}
-		}
-	}
-	workers := []func(){start(), start()}
-	defer func() {
-		for _, kill := range workers {
-			kill()
-		}
-	}()
+	crew := newCrew(t, cluster)
+	workers := []*crewMember{crew.start(), crew.start()}
 
 	want := make(map[string]int)
 	for round := range rounds {
-		busy := begun.Load() + 1 + rng.Int64N(perRound/2)
+		busy := crew.begun.Load() + 1 + rng.Int64N(perRound/2)
 		for i := range perRound {
 			from, to, amount := fmt.Sprint("account-", rng.IntN(10)), fmt.Sprint("account-", rng.IntN(10)), 1+rng.IntN(1000)
 			want[from] -= amount
@@ -80,20 +44,15 @@ func TestForward(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		for begun.Load() < busy {
-			select {
-			case <-progress:
-			case <-ctx.Done():
-				t.Fatalf("round %d: the workers have stopped after %d transfers", round, begun.Load())
-			}
-		}
+		crew.await(ctx, busy)
 		var leader *harness.Server
 		if round%3 != 0 { // the leader of the transfers, or of their results
 			leader = cluster.Leader(streams[round%3-1], rng.Uint32N(2))
 			leader.Kill()
 		}
-		workers[round%2]()
-		if workers[round%2] = start(); leader != nil {
+		workers[round%2].kill()
+		workers[round%2] = crew.start()
+		if leader != nil {
 			cluster.Start(leader)
 		}
 	}
@@ -120,9 +79,7 @@ func TestForward(t *testing.T) {
 	if !maps.Equal(got, want) {
 		t.Errorf("the accounts have %v, want %v", got, want)
 	}
-	for _, name := range []string{"workers", "readers"} { // until then, a transfer may come again
-		awaitFinished(t, cluster, name)
-	}
+	awaitFinished(t, ctx, cluster, "workers", "readers") // until then, a transfer may come again
 	for partition := range uint32(2) {
 		rest, err := c.Fetch(ctx, "ledger", partition, client.Linearizable())
 		if entries -= int(rest.HighWatermark); err != nil {
@@ -132,23 +89,27 @@ func TestForward(t *testing.T) {
 	if entries != 0 {
 		t.Errorf("the ledger has %d entries too many", -entries)
 	}
-	t.Logf("%d transfers, %d more deliveries", rounds*perRound, begun.Load()-rounds*perRound)
+	t.Logf("%d transfers, %d more deliveries", rounds*perRound, crew.begun.Load()-rounds*perRound)
 }
 
-// awaitFinished waits until a consumer has no records left.
-func awaitFinished(t *testing.T, cluster *harness.Cluster, name string) {
+// awaitFinished waits until each of the consumers in turn has no records left.
+func awaitFinished(t *testing.T, ctx context.Context, cluster *harness.Cluster, names ...string) {
 	t.Helper()
-	for ctx := harness.Context(t); ; {
+	poll := time.NewTicker(200 * time.Millisecond)
+	defer poll.Stop()
+	for len(names) > 0 {
 		var shown struct {
 			Lag     struct{ Records int }
 			Unknown int `json:"unknown_partitions"`
 		}
-		said := cluster.Tidewire("consumer", "show", name, "--json")
+		said := cluster.Tidewire("consumer", "show", names[0], "--json")
 		if err := json.Unmarshal([]byte(said), &shown); err != nil || ctx.Err() != nil {
 			t.Fatalf("%v: %s", err, said)
 		}
 		if shown.Lag.Records+shown.Unknown == 0 {
-			return
+			names = names[1:]
+		} else {
+			<-poll.C
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package sources
 
 import (
+	"bytes"
 	"encoding/binary"
 	"math"
 	"slices"
@@ -50,6 +51,9 @@ func Decode(b []byte) (t Table, rest []byte, err error) {
 		if saved := d.saved(); d.err == nil {
 			t.restore(&saved)
 		}
+	}
+	if d.err == nil && !bytes.Equal(t.Append(nil), b[:len(b)-len(d.b)]) { // a table has exactly one encoding
+		d.fail("the sources are out of order")
 	}
 	return t, d.b, d.err
 }

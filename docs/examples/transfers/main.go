@@ -2,7 +2,7 @@
 // two entries of the stream ledger: -30 with the key anna, and 30 with the key ben.
 //
 // Several copies can run at once, and can be killed at any time: each entry is stored once. A record that is not a
-// transfer becomes a dead letter, so a stream must capture dead.transfers.
+// transfer stays in the queue as a failed job.
 package main
 
 import (
@@ -34,7 +34,7 @@ func main() {
 
 // book forwards transfers until ctx ends.
 func book(ctx context.Context, c *client.Client) error {
-	transfers, err := c.Queue(ctx, "bookkeepers", "transfers", client.DeadLetter("dead.transfers"))
+	transfers, err := c.Queue(ctx, "bookkeepers", "transfers")
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,6 @@ import (
 
 func TestBook(t *testing.T) {
 	node := brokertest.Start(t)
-	node.CreateStream(t, client.StreamConfig{Name: "dead"})
 	c := node.Client()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

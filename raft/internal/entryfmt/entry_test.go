@@ -121,12 +121,37 @@ func TestEntryRefusesWhatItCannotRead(t *testing.T) {
 	}
 }
 
+// withMarks turns an entry with ids into one with sources.
+func withMarks(entry []byte, window int64, marks string) []byte {
+	entry[0] = KindSources.version()
+	entry[1] = byte(KindSources)
+	return AppendMarks(entry, window, func(b []byte) []byte { return append(b, marks...) })
+}
+
+func TestEntryWithSources(t *testing.T) {
+	id := ID{1, wire.IDOf("a")}
+	b := withMarks(withIDs(sealed(3, 5, 4, 2, 7), id), 9, "marks")
+	if want := "marks\x05\x00\x00\x00\x09\x00\x00\x00\x00\x00\x00\x00"; b[0] != 6 || !bytes.HasSuffix(b, []byte(want)) {
+		t.Errorf("the entry is %x", b)
+	}
+	h, err := Parse(b)
+	if err != nil || !bytes.Equal(IDs(b, h), AppendID(nil, id)) || string(Marks(b)) != "marks" || Window(b, h) != 9 {
+		t.Errorf("got %+v and %v", h, err)
+	}
+	b[len(b)-9] = 0xff
+	if _, err := Parse(b); !errors.Is(err, rpc.ErrFormat) {
+		t.Errorf("with more marks than bytes: %v", err)
+	}
+}
+
 func FuzzEntry(f *testing.F) {
 	f.Add(sealed(1, 1, 0, 1))
 	f.Add(sealed(3, 5, 4, 2, 7))
 	f.Add(EncodeLogStart(12))
 	f.Add(EncodeAgeMark(AgeMark{12, 500}))
 	f.Add(EncodeControl([]byte("data")))
+	f.Add(EncodeSourceCommands([]byte("data")))
+	f.Add(withMarks(withIDs(sealed(3, 5, 4, 2, 7), ID{1, wire.IDOf("a")}), 9, "marks"))
 	f.Add(withIDs(sealed(3, 5, 4, 2, 7), ID{1, wire.IDOf("a")}, ID{8, wire.IDOf("b")}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		h, err := Parse(b)
@@ -139,6 +164,12 @@ func FuzzEntry(f *testing.F) {
 		if h.Kind == KindAgeMark {
 			if !bytes.Equal(EncodeAgeMark(AgeMarkOf(b)), b) {
 				t.Fatal("an age mark does not encode to the same bytes")
+			}
+			return
+		}
+		if h.Kind == KindSourceCommands {
+			if !bytes.Equal(EncodeSourceCommands(b[HeaderBytes:]), b) {
+				t.Fatal("commands for sources do not encode to the same bytes")
 			}
 			return
 		}
@@ -168,6 +199,11 @@ func FuzzEntry(f *testing.F) {
 			var id ID
 			id, ids = NextID(ids)
 			again = AppendID(again, id)
+		}
+		if h.Kind == KindSources {
+			again = withMarks(again, Window(b, h), string(Marks(b)))
+		} else if h.Kind == KindWindow {
+			again = rpc.AppendUint64s(again, uint64(Window(b, h)))
 		}
 		if !bytes.Equal(again, b) || records != uint64(h.Records) || len(Batches(e)) != int(h.Region) {
 			t.Fatal("an entry does not encode to the same bytes")
