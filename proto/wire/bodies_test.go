@@ -61,7 +61,8 @@ type (
 	consumeJoinBody struct{ consumeBody }
 	consumeFullBody struct{ consumeBody }
 	claimedBody     struct{ Claimed }
-	storedBody      struct{ Stored }
+	importBody      struct{ Import }
+	importedBody    struct{ Imported }
 	pausedBody      struct{ Paused }
 	removalsBody    struct{ Removals }
 	pollBody        struct{ Poll }
@@ -69,6 +70,10 @@ type (
 	settledBody     struct{ Settled }
 	ownershipBody   struct{ Ownership }
 	raftBody        struct{ Raft }
+	storedBody      struct {
+		Stored
+		version uint8
+	}
 )
 
 func (b *helloBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.AppendTo(dst, corr) }
@@ -107,6 +112,9 @@ func (b *consumeJoinBody) Decode(p []byte) error                    { return b.D
 func (b *consumeFullBody) Decode(p []byte) error                    { return b.DecodeVersion(p, 3) }
 func (b *claimedBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
 func (b *storedBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
+func (b *storedBody) Decode(p []byte) error                         { return b.DecodeVersion(p, b.version) }
+func (b *importBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
+func (b *importedBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
 func (b *pausedBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
 func (b *removalsBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
 func (b *pollBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.AppendTo(dst, corr) }
@@ -134,7 +142,7 @@ func (b *publishBody) Decode(p []byte) (err error) {
 
 type publishBody struct{ batch }
 
-// conditionalBody is the body of a PUBLISH of version 1 or 2.
+// conditionalBody is the body of a PUBLISH of version 1 to 3.
 type conditionalBody struct {
 	batch
 	Conditions
@@ -306,7 +314,11 @@ func newBody(op Op, version uint8) body {
 	case OpClaimed:
 		return new(claimedBody)
 	case OpStored:
-		return new(storedBody)
+		return &storedBody{version: version}
+	case OpImport:
+		return new(importBody)
+	case OpImported:
+		return new(importedBody)
 	case OpPaused:
 		return new(pausedBody)
 	case OpRemovals:

@@ -51,6 +51,7 @@ func TestDocumentLimits(t *testing.T) {
 		"MaxReplicas": MaxReplicas, "MaxKeepLatest": MaxKeepLatest,
 		"MaxText": MaxText, "MaxMessage": MaxMessage, "MaxSubject": MaxSubject, "MaxStreamName": MaxStreamName,
 		"MaxHeaderName": MaxHeaderName, "MaxIDs": MaxIDs, "MaxRecord": MaxRecord, "MaxLargeBatch": MaxLargeBatch,
+		"MaxSources": MaxSources, "MaxDigest": MaxDigest, "MaxImported": MaxImported,
 	} {
 		if row := fmt.Sprintf("| `%s` | %s |", name, thousands(value)); !strings.Contains(doc, row) {
 			t.Errorf("the document lacks %q", row)

@@ -150,6 +150,7 @@ const (
 //   - SOURCE_FINISHED and SOURCE_CONFLICT: the sequence of the first refused record in its source
 //   - DATA_LOSS: the first offset after the lost records
 //   - TOO_LARGE, LIMIT, IN_FLIGHT and CREDIT: the limit
+//   - OVERLOADED: the limit that was reached, or 0; for a full disk, the bytes that must stay free
 //   - NOT_HELD: the number of the CONSUMED frame that this error answers; a member's first one has number 1
 //   - SUBJECT_MISMATCH: SubjectRemoved if the stream has captured the subject before, and otherwise 0
 //   - UNSUPPORTED as the answer to HELLO: the highest version that the node supports

@@ -101,6 +101,25 @@ var (
 	opened = &openedBody{Opened{Producer: 77, NextSequence: 0, LeaderEpoch: 7}}
 )
 
+var (
+	workers = Source{Consumer: "workers", Stream: 5, Generation: 300}
+	nightly = Source{Import: IDOf("nightly"), Subject: "orders"}
+	result  = Conditions{
+		Sources: []Source{workers},
+		Origins: []Origin{{Source: 1, Sequence: 41, Tag: 0xae177e1d265e2dfc}, {}},
+		IDs:     idsOf("workers/5/0/41/1767225600000/0", ""),
+	}
+)
+
+// idsOf returns Conditions.IDs for records with these names.
+func idsOf(names ...string) (ids []byte) {
+	for _, name := range names {
+		id := IDOf(name)
+		ids = append(ids, id[:]...)
+	}
+	return ids
+}
+
 var vectors = []vector{
 	{"hello", OpHello, 0, hello},
 	{"welcome", OpWelcome, 0, welcome},
@@ -122,6 +141,9 @@ var vectors = []vector{
 	{"error_about", OpError, 3, &errorBody{Error{
 		Code: CodeOffsetRange, Bits: ErrorEndsCorr | ErrorHasAbout, Value: 42, Message: "too far",
 		Stream: "pay", HasPartition: true, Subject: "pay.>", Consumer: "bill", Detail: DetailBeyondEnd,
+	}}},
+	{"error_records", OpError, 3, &errorBody{Error{
+		Code: CodeSourceFinished, Bits: ErrorOneBatch, Sequence: 40, Value: 41, Message: "late", Records: Bitmap([]uint32{0}),
 	}}},
 	{"ok", OpOK, 3, &emptyBody{}},
 	{"metadata", OpMetadata, 1, metadata},
@@ -158,6 +180,14 @@ var vectors = []vector{
 		Skipped: 3, AtOffset: true, Offset: 1140, IDs: append(bytes.Clone(invoice[:]), make([]byte, IDBytes)...),
 	}, 1}},
 	{"publish_key", OpPublish, 3, &conditionalBody{account, Conditions{Key: KeyAt, Offset: 1140, IDs: []byte{}}, 2}},
+	{"publish_result", OpPublish, 3, &conditionalBody{oneSubject, result, 3}},
+	{"publish_import", OpPublish, 3, &conditionalBody{sixteen, Conditions{
+		Sources: []Source{nightly}, Origins: []Origin{{1, 1000, 0x0123456789abcdef}}, IDs: idsOf("nightly/1000/81985529216486895"),
+	}, 3}},
+	{"import", OpImport, 8, &importBody{Import{Stream: 5, Source: nightly, Finished: 1000, Digest: unhex("d16e5701")}}},
+	{"imported", OpImported, 8, &importedBody{Imported{
+		Finished: 1000, Digest: unhex("d16e5701"), Records: []ImportedRecord{{1000, 0x0123456789abcdef}, {1002, 7}},
+	}}},
 	{"ack", OpAck, 3, &ackBody{sixteenAck}},
 	{"duplicates", OpDups, 3, &dupsBody{Duplicates{Quorum: 2, Voters: 3, Sequence: 40, Records: []Duplicate{{Index: 0, Offset: 1120}}}}},
 	{"close", OpClose, 3, &emptyBody{}},
@@ -214,7 +244,10 @@ var vectors = []vector{
 		Claims: Claims{Ticket: 99, Time: 1767225600000, Jobs: []Claim{
 			{OffsetRange{41, 2}, 0, 0, 0}, {OffsetRange{44, 1}, 1, time.Second, KeyHash([]byte("a"))}}},
 	}}}},
-	{"stored", OpStored, 6, &storedBody{Stored{Config: ConsumerConfig{Kind: KindQueue, Filters: []string{"jobs"}, MaxDeliveries: 5}, Committed: 41, Time: 1767225600000, ID: 7, Revision: 9}}},
+	{"stored", OpStored, 6, &storedBody{Stored{Config: ConsumerConfig{Kind: KindQueue, Filters: []string{"jobs"}, MaxDeliveries: 5}, Committed: 41, Time: 1767225600000, ID: 7, Revision: 9}, 0}},
+	{"stored_generation", OpStored, 6, &storedBody{version: 1,
+		Config:    ConsumerConfig{Kind: KindQueue, Filters: []string{"jobs"}, MaxDeliveries: 5},
+		Committed: 41, Time: newYear, ID: 7, Revision: 9, Generation: 300}},
 	{"claimed", OpClaimed, 6, &claimedBody{Claimed{Ticket: 99, Generation: 2, Refused: []OffsetRange{{44, 1}}}}},
 	{"poll", OpPoll, 6, &pollBody{Poll{Number: 3}}},
 	{"paused", OpPaused, 6, &pausedBody{Paused{Paused: true}}},
@@ -254,6 +287,8 @@ func (v vector) version() uint8 {
 	case *consumedBody:
 		return b.version
 	case *creditBody:
+		return b.version
+	case *storedBody:
 		return b.version
 	case *consumeFullBody:
 		return 3

@@ -85,6 +85,10 @@ func (m *Imported) Decode(body []byte) error {
 	m.Digest = d.digest()
 	m.More = d.bool("more")
 	n := d.count("records", 9)
+	if n > MaxImported {
+		d.fail("%d records, limit %d", n, MaxImported)
+		return d.done()
+	}
 	m.Records = sized[ImportedRecord](n)
 	for i := range n {
 		r := ImportedRecord{Sequence: d.uvarint("sequence"), Tag: d.u64("tag")}
