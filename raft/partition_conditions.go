@@ -2,6 +2,7 @@ package raft
 
 import (
 	"bytes"
+	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/internal/sources"
@@ -88,7 +89,7 @@ func (p *Partition) conditionsLocked(c *wire.Conditions) error {
 			return &UndecidedError{RetryAfter: p.retryAfterLocked()}
 		}
 		if p.claimed == nil {
-			p.claimed = make(map[wire.ID]struct{})
+			p.claimed = make(map[wire.ID]struct{}, len(c.IDs)/wire.IDBytes)
 		}
 		p.claimed[id] = struct{}{}
 	}
@@ -104,6 +105,7 @@ func (p *Partition) releaseLocked(ids []byte) {
 
 // addIDs notes the ids of a batch whose first record is the next one of the entry.
 func (o *outgoing) addIDs(ids []byte) {
+	o.ids = slices.Grow(o.ids, len(ids)/wire.IDBytes)
 	for i := 0; i < len(ids); i += wire.IDBytes {
 		if id := wire.ID(ids[i:]); id != (wire.ID{}) {
 			o.ids = append(o.ids, entryfmt.ID{Record: uint32(o.records) + uint32(i/wire.IDBytes), Id: id})

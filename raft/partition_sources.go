@@ -134,6 +134,7 @@ func (p *Partition) roomForSourcesLocked(refs []sources.Ref, records []sourced) 
 func (o *outgoing) addMarks(records []sourced) {
 	var last *sources.Ref
 	var index uint32
+	o.marks.Records = slices.Grow(o.marks.Records, len(records))
 	for _, r := range records {
 		if r.ref != last {
 			last = r.ref

@@ -24,7 +24,7 @@ func (t *Table) Check(ref *Ref, sequence, tag uint64) (v Verdict, offset uint64)
 	if ref.IsImport() {
 		from.Tag = 0
 	}
-	s.ascend(from, func(p Pin) bool {
+	s.pins.ascend(from, func(p Pin) bool {
 		switch {
 		case p.Sequence != sequence:
 		case p.Tag != tag && ref.IsImport():
@@ -51,7 +51,7 @@ func (t *Table) Check(ref *Ref, sequence, tag uint64) (v Verdict, offset uint64)
 
 // Limit returns the limit of pins that a source has reached, or 0 if it may have more.
 func (t *Table) Limit(k Key) int {
-	if s := t.find(k); s != nil && s.count() >= MaxUnfinished {
+	if s := t.find(k); s != nil && s.pins.count >= MaxUnfinished {
 		return MaxUnfinished
 	}
 	if !k.IsImport() && t.consumers.pins >= MaxPins {
@@ -68,7 +68,7 @@ func (t *Table) Imported(k Key, from uint64) (answer wire.Imported) {
 	}
 	answer.Finished = s.Finished
 	answer.Digest = []byte(s.Digest)
-	s.ascend(Pin{Sequence: from}, func(p Pin) bool {
+	s.pins.ascend(Pin{Sequence: from}, func(p Pin) bool {
 		n := len(answer.Records)
 		if n > 0 && answer.Records[n-1].Sequence == p.Sequence {
 			return true // a client has sent two records with one sequence at the same time

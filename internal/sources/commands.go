@@ -2,7 +2,6 @@ package sources
 
 import (
 	"encoding/binary"
-	"math"
 
 	"github.com/tidewire/tidewire/internal/record/offsets"
 )
@@ -40,7 +39,7 @@ func (t *Table) Release(k Key, progress Progress, before uint64) (commands [][]b
 	var ended offsets.Set // those ranges of the progress that have a pin
 	outdated := false
 	rest := progress.Ended
-	s.ascend(Pin{}, func(p Pin) bool {
+	s.pins.ascend(Pin{}, func(p Pin) bool {
 		for len(rest) > 0 && rest[0].End <= p.Sequence {
 			rest = rest[1:]
 		}
@@ -86,7 +85,7 @@ func Restore(s Saved, end uint64, now int64) []byte {
 	var pins []Pin
 	for _, p := range s.Pins {
 		p.Generation = 0
-		repeated := len(pins) > 0 && !pinBefore(pins[len(pins)-1], p)
+		repeated := len(pins) > 0 && !pins[len(pins)-1].before(&p)
 		if p.Offset < end && !repeated {
 			pins = append(pins, p)
 		}
@@ -128,7 +127,7 @@ func (t *Table) release(d *decoder) {
 	generation := d.number()
 	ended := d.set()
 	if d.err == nil && s != nil {
-		t.unpin(s, math.MaxUint64, func(p Pin) bool {
+		t.unpin(s, func(p Pin) bool {
 			return p.Offset < before && (p.outdatedBy(generation) || ended.Has(p.Sequence))
 		})
 	}
@@ -142,7 +141,7 @@ func (t *Table) finish(d *decoder) {
 		return
 	}
 	if s := t.use(k); finished > s.Finished {
-		t.unpin(s, finished, func(Pin) bool { return true })
+		t.unpin(s, func(p Pin) bool { return p.Sequence < finished })
 		s.Finished = finished
 		s.Digest = digest
 	}

@@ -13,7 +13,7 @@ func (t *Table) forgetImports() {
 		// script that uses a new id each second does not displace a large import.
 		older := byUse(t.imports.byKey)[:MaxImports/2]
 		slices.SortStableFunc(older, func(a, b *source) int {
-			return cmp.Or(cmp.Compare(min(a.count(), 1), min(b.count(), 1)), cmp.Compare(a.Finished, b.Finished))
+			return cmp.Or(cmp.Compare(min(a.pins.count, 1), min(b.pins.count, 1)), cmp.Compare(a.Finished, b.Finished))
 		})
 		for _, s := range older[:len(older)/2] {
 			t.drop(s)
@@ -23,7 +23,7 @@ func (t *Table) forgetImports() {
 		return
 	}
 	for _, s := range byUse(t.imports.byKey) {
-		if s.count() > 0 && t.imports.pins > MaxPins-MaxPins/8 {
+		if s.pins.count > 0 && t.imports.pins > MaxPins-MaxPins/8 {
 			t.drop(s)
 		}
 	}

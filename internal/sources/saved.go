@@ -21,7 +21,7 @@ const MaxSavedPins = 1 << 13
 func (t *Table) Save() (all []Saved) {
 	for _, s := range slices.Concat(byUse(t.consumers.byKey), byUse(t.imports.byKey)) {
 		part := Saved{State: s.State}
-		s.ascend(Pin{}, func(p Pin) bool {
+		s.pins.ascend(Pin{}, func(p Pin) bool {
 			if len(part.Pins) == MaxSavedPins {
 				all = append(all, part)
 				part.Pins = nil
@@ -96,7 +96,7 @@ func (d *decoder) saved() Saved {
 	var last Pin
 	for i := range n {
 		p := Pin{Sequence: d.sequence(last.Sequence), Tag: d.tag(), Generation: d.number(), Offset: d.below(s.End)}
-		if i > 0 && !pinBefore(last, p) {
+		if i > 0 && !last.before(&p) {
 			d.fail("the pin of sequence %d is out of order", p.Sequence)
 		}
 		s.Pins = append(s.Pins, p)

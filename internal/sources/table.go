@@ -5,14 +5,12 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/google/btree"
-
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // These limits are part of the state machine: all replicas must have the same.
 const (
-	// MaxUnfinished is how many pins a source may have in a partition. A pin needs about 50 bytes of memory.
+	// MaxUnfinished is how many pins a source may have in a partition. A pin needs about 40 bytes of memory.
 	MaxUnfinished = 1 << 19
 	// MaxPins is how many pins all consumers may have in a partition. Imports may have as many, and then the oldest
 	// ones are forgotten.
@@ -51,19 +49,6 @@ type Ref struct {
 	Generation uint64 // of a consumer
 }
 
-// Pin says that the partition has stored a record whose work may be repeated.
-type Pin struct {
-	Sequence, Tag, Generation uint64
-	Offset                    uint64
-}
-
-func pinBefore(a, b Pin) bool {
-	if a.Sequence != b.Sequence {
-		return a.Sequence < b.Sequence
-	}
-	return cmp.Or(cmp.Compare(a.Tag, b.Tag), cmp.Compare(a.Generation, b.Generation)) < 0
-}
-
 // State is what a partition remembers of a source, apart from its pins.
 type State struct {
 	Key
@@ -75,22 +60,8 @@ type State struct {
 
 type source struct {
 	State
-	pins *btree.BTreeG[Pin] // nil: none
-	used uint64             // Table.clock at its last use
-}
-
-func (s *source) count() int {
-	if s.pins == nil {
-		return 0
-	}
-	return s.pins.Len()
-}
-
-// ascend calls visit for the pins from this one on, until it returns false.
-func (s *source) ascend(from Pin, visit func(Pin) bool) {
-	if s.pins != nil {
-		s.pins.AscendGreaterOrEqual(from, visit)
-	}
+	pins pinSet
+	used uint64 // Table.clock at its last use
 }
 
 // kind has the consumers of a Table, or its imports.
@@ -133,44 +104,28 @@ func (t *Table) use(k Key) *source {
 
 func (t *Table) drop(s *source) {
 	all := t.kindOf(s.Key)
-	all.pins -= s.count()
+	all.pins -= s.pins.count
 	delete(all.byKey, s.Key)
 }
 
-// pinsPerNode is half the capacity of a node of the tree of pins.
-const pinsPerNode = 16
-
 func (t *Table) pin(s *source, p Pin) {
-	if s.pins == nil {
-		s.pins = btree.NewG(pinsPerNode, pinBefore)
-	}
-	if _, replaced := s.pins.ReplaceOrInsert(p); !replaced {
-		t.kindOf(s.Key).pins++
-	}
+	before := s.pins.count
+	s.pins.put(p)
+	t.kindOf(s.Key).pins += s.pins.count - before
 	s.End = max(s.End, p.Offset+1)
 }
 
-// unpin removes the pins of s below a sequence for which goes returns true, and raises s.Finished above them.
-func (t *Table) unpin(s *source, below uint64, goes func(Pin) bool) {
-	var gone []Pin
-	s.ascend(Pin{}, func(p Pin) bool {
-		if p.Sequence < below && goes(p) {
-			gone = append(gone, p)
+// unpin removes the pins of s for which goes returns true, and raises s.Finished above them.
+func (t *Table) unpin(s *source, goes func(Pin) bool) {
+	before := s.pins.count
+	s.pins.remove(func(p Pin) bool {
+		if !goes(p) {
+			return false
 		}
-		return p.Sequence < below
+		s.Finished = max(s.Finished, p.Sequence+1)
+		return true
 	})
-	if len(gone) == 0 {
-		return
-	}
-	t.kindOf(s.Key).pins -= len(gone)
-	s.Finished = max(s.Finished, gone[len(gone)-1].Sequence+1)
-	if len(gone) == s.count() {
-		s.pins = nil
-		return
-	}
-	for _, p := range gone {
-		s.pins.Delete(p)
-	}
+	t.kindOf(s.Key).pins -= before - s.pins.count
 }
 
 // Empty reports whether the table has no source.
@@ -193,7 +148,7 @@ func (t *Table) Imports(yield func(Summary) bool) { t.imports.all(yield) }
 
 func (all *kind) all(yield func(Summary) bool) {
 	for _, s := range all.byKey {
-		if !yield(Summary{State: s.State, Unfinished: s.count()}) {
+		if !yield(Summary{State: s.State, Unfinished: s.pins.count}) {
 			return
 		}
 	}
