@@ -30,7 +30,7 @@ const deposedRounds = 7
 // records have none.
 type terms struct {
 	id       wire.ID
-	origin   Origin // zero: none; otherwise the record has an id too
+	origin   Origin // see hasOrigin; a record with one has an id too
 	atOffset bool   // the record must get this offset
 	key      wire.KeyCondition
 	offset   uint64    // for atOffset, or for the condition wire.KeyAt
@@ -60,8 +60,11 @@ func termsOf(m *Message) *terms {
 	if m.ID == "" {
 		return nil
 	}
-	return &terms{id: wire.IDOf(m.ID)}
+	return new(idTerms(m))
 }
+
+// idTerms is a function of its own so that the compiler inlines termsOf, which then does not allocate.
+func idTerms(m *Message) terms { return terms{id: wire.IDOf(m.ID)} }
 
 // separateLocked finishes the open batch if a record with these terms cannot join it.
 func (p *producer) separateLocked(t *terms) {

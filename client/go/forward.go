@@ -96,9 +96,16 @@ func (c *Client) publishResults(ctx context.Context, in Input, results []Message
 	}
 	sent := make([]*waiter, 0, len(results))
 	for i := range results {
-		result := in.Result(i, results[i])
+		// This does what Input.Result does, without an Origin on the heap.
+		result := results[i]
+		var t terms
+		if result.ID == "" {
+			result.ID = in.resultID(i)
+			t.origin = in.origin(i, result.Subject)
+		}
+		t.id = wire.IDOf(result.ID)
 		w := waiters.Get().(*waiter)
-		if err := c.publish(ctx, &result, termsOf(&result), w, nil); err != nil {
+		if err := c.publish(ctx, &result, &t, w, nil); err != nil {
 			waiters.Put(w)
 			failed = fmt.Errorf("result %d: %w", i, err)
 			break

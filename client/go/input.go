@@ -54,16 +54,20 @@ func (in Input) Result(index int, m Message) Message {
 	}
 	m.ID = in.resultID(index)
 	if in.Source.Generation != 0 {
-		// The tag has no number of the cluster, so it stays the same in a restored stream.
-		var fixed [16]byte
-		binary.LittleEndian.PutUint64(fixed[:], uint64(in.Stored))
-		binary.LittleEndian.PutUint64(fixed[8:], uint64(index))
-		tag := fnv.New64a()
-		_, _ = tag.Write(fixed[:])
-		_, _ = tag.Write([]byte(m.Subject))
-		m.Origin = &Origin{Source: in.Source, Sequence: in.Offset, Tag: tag.Sum64()}
+		m.Origin = new(in.origin(index, m.Subject))
 	}
 	return m
+}
+
+// origin returns the origin of a result. Its tag has no number of the cluster, so it stays the same in a restored stream.
+func (in Input) origin(index int, subject string) Origin {
+	var fixed [16]byte
+	binary.LittleEndian.PutUint64(fixed[:], uint64(in.Stored))
+	binary.LittleEndian.PutUint64(fixed[8:], uint64(index))
+	tag := fnv.New64a()
+	_, _ = tag.Write(fixed[:])
+	_, _ = tag.Write([]byte(subject))
+	return Origin{Source: in.Source, Sequence: in.Offset, Tag: tag.Sum64()}
 }
 
 // resultID returns CONSUMER/STREAM/PARTITION/OFFSET/STORED/INDEX. The id covers what a source does not: a seek, and
