@@ -77,7 +77,7 @@ sim: ## run clusters in virtual time: scripted tests and fixed seeds; or [SEEDS=
 sim-crashes: ## crash a node at every disk step of a start, a join, a replacement and a removal; sim takes every fourth
 	@$(GO) run ./broker/internal/testing/sim/run -pkg sim -run '^TestCrash' -seed 1 -seeds 4
 
-sim-planted: ## check that the simulator finds five planted faults
+sim-planted: ## check that the simulator finds the faults that are planted in a build
 	@$(GO) run ./broker/internal/testing/sim/run -planted
 
 series: ## check the forecasts and the detector of unusual traffic against real series: make series TIDEWIRE_SERIES=/absolute/path

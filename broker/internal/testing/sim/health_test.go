@@ -73,6 +73,29 @@ func (m *machine) replica(stream uint64, number int) *replica.Partition {
 	return nil
 }
 
+// replicasOf returns the replicas of a partition on the nodes that run.
+func (w *world) replicasOf(stream string, number int) (all []*replica.Partition) {
+	for _, m := range w.machines {
+		if m.node() == nil {
+			continue
+		}
+		for _, p := range m.node().Replicas.Partitions.All() {
+			if p.Raft != nil && int(p.Number) == number && p.Stream().Name == stream {
+				all = append(all, p)
+			}
+		}
+	}
+	return all
+}
+
+// awaitNewestFormat waits until all nodes know that the cluster has the newest data format.
+func (w *world) awaitNewestFormat() {
+	w.t.Helper()
+	w.until("the newest format", func() bool {
+		return !slices.ContainsFunc(w.machines, func(m *machine) bool { return m.node().Catalog.State().Format != catalog.NewestFormat })
+	})
+}
+
 // leader waits for a leader of the first partition of a stream.
 func (w *world) leader(stream string) (leader *machine) {
 	w.t.Helper()

@@ -56,7 +56,10 @@ func TestSeed(t *testing.T) {
 	// Choices before the first start stay the same when the product changes, so the fixed seeds keep what they cover.
 	r.chooseShape(mode)
 	work, harm := r.someWorkloads(), r.someFaults()
-	r.bootRandomCluster()
+	if *flagWork != "" {
+		work = strings.Split(*flagWork, ",")
+	}
+	r.bootRandomCluster(slices.ContainsFunc(work, needsNewestFormat))
 	switch mode {
 	case "progress":
 		r.checkProgress(choose(t, "faults", *flagFaults, faults, lastingFaults))
@@ -88,7 +91,7 @@ func chooseMode() string {
 	return "why"
 }
 
-func (r *trial) bootRandomCluster() {
+func (r *trial) bootRandomCluster(newestFormat bool) {
 	segmentBytes, objects := int64(8<<10)<<rand.N(4), r.t.TempDir()
 	if r.largestValue >= largeValueBytes {
 		segmentBytes *= 8 // a record may still be larger
@@ -104,7 +107,7 @@ func (r *trial) bootRandomCluster() {
 	}
 	r.link.Delay = pick(LAN.Delay, LAN.Delay, time.Millisecond, 25*time.Millisecond)
 	r.syncTime = pick(200*time.Microsecond, time.Millisecond, 8*time.Millisecond)
-	r.holdsFloor = pick(true, false)
+	r.holdsFloor = pick(true, false) && !newestFormat
 	r.t.Logf("%d nodes, max-format %t, delay %v, sync %v, segments of %d bytes, %+v", r.nodes, r.holdsFloor, r.link.Delay, r.syncTime, segmentBytes, r.shape)
 	r.boot(r.nodes)
 	for _, m := range r.machines {

@@ -15,7 +15,7 @@ import (
 )
 
 // batchWork checks that a consumer group skips no record while its handlers fail, its members pause and leave, and an
-// operator pauses it. Members get records only between OnAssigned and OnRevoked.
+// operator pauses it. Members get records only between OnAssigned and OnRevoked. Confirmed commits hold.
 func (r *trial) batchWork() {
 	partitions := r.takePartitions(2)
 	r.create(&adminv1.Stream{Name: "batches", Partitions: partitions})
@@ -28,11 +28,12 @@ func (r *trial) batchWork() {
 		reached[rec.Partition] = max(reached[rec.Partition], rec.Offset+1)
 		seen.add(rec)
 	}
-	calm := r.careful
+	calm, commits := r.careful, r.confirmationsOf("batchers")
 	for _, manual := range []bool{false, true} {
 		c := r.connect()
 		go func() {
-			for m := (batchMember{r: r, manual: manual, calm: &calm, process: process, owns: map[uint32]bool{}}); m.run(c); {
+			m := batchMember{r: r, manual: manual, calm: &calm, process: process, commits: commits, owns: map[uint32]bool{}}
+			for m.run(c) {
 			}
 		}()
 	}
@@ -67,9 +68,11 @@ type batchMember struct {
 	manual  bool
 	calm    *bool // it causes no trouble
 	process func(client.Record)
+	commits *confirmations
 
-	group *client.Consumer
-	owns  map[uint32]bool
+	group    *client.Consumer
+	receiver *receiver
+	owns     map[uint32]bool
 }
 
 var errHandler = errors.New("the handler fails")
@@ -83,6 +86,7 @@ func (m *batchMember) run(c *client.Client) bool {
 		options = append(options, client.ManualCommit())
 	}
 	var err error
+	m.receiver = m.commits.join()
 	if m.group, err = c.Consumer(r.ctx, "batchers", "batches", options...); !r.ok(err, "join") {
 		return false
 	}
@@ -124,13 +128,21 @@ func (m *batchMember) handle(batch []client.Record) error {
 	if m.sometimes(5) {
 		return errHandler
 	}
+	var confirmations []func()
 	for _, rec := range batch {
+		confirmations = append(confirmations, m.receiver.receive(rec))
 		if m.process(rec); !m.owns[rec.Partition] {
 			m.r.fail("callbacks", "a record of %v, which is not assigned", rec.PartitionID())
 		}
 	}
-	if m.manual {
-		return m.group.CommitAll(m.r.ctx)
+	if !m.manual {
+		return nil
+	}
+	if err := m.group.CommitAll(m.r.ctx); err != nil {
+		return err
+	}
+	for _, confirmed := range confirmations {
+		confirmed()
 	}
 	return nil
 }

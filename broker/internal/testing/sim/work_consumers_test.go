@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -13,23 +14,35 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// groupWork checks that a consumer group skips no record, not even for a while.
+// groupWork checks that a consumer group skips no record, not even for a while, and that its confirmed commits hold.
 func (r *trial) groupWork() {
 	partitions := r.takePartitions(2)
 	r.create(&adminv1.Stream{Name: "group", Partitions: partitions})
 	acked, seen := r.produce("group", partitions), ledger{}
 	reached := make([]uint64, partitions)
-	process := func(rec client.Record) error {
+	process := func(rec client.Record) {
 		if rec.Offset > reached[rec.Partition] {
 			r.fail("order", "group/%d: offset %d before %d", rec.Partition, rec.Offset, reached[rec.Partition])
 		}
 		reached[rec.Partition] = max(reached[rec.Partition], rec.Offset+1)
 		seen.add(rec)
-		return nil
 	}
+	commits := r.confirmationsOf("readers")
 	for range 2 {
+		receiver := commits.join()
 		member := must(r.connect().Consumer(r.ctx, "readers", "group"))
-		go func() { r.ok(member.Each(r.ctx, process), "consumer group") }()
+		handle := func(rec client.Record) error {
+			confirmed := receiver.receive(rec)
+			process(rec)
+			if rand.N(5) > 0 {
+				return nil // the client commits by itself
+			}
+			if err := member.CommitRecords(r.ctx, []client.Record{rec}); !errors.Is(err, client.ErrNotHeld) && r.ok(err, "commit") {
+				confirmed()
+			}
+			return nil
+		}
+		go func() { r.ok(member.Each(r.ctx, handle), "consumer group") }()
 	}
 	r.finally(func() { r.awaitDelivered("group", acked, seen) })
 }
@@ -43,13 +56,15 @@ func (r *trial) onlyPlannedFaults() bool {
 }
 
 // queueWork forwards each job or dead-letters it. Either way, each job must have exactly one result.
-// As long as all faults were planned, only a Nak or the ack wait lets a job run again.
+// As long as all faults were planned, only a Nak or the ack wait lets a job run again. Confirmed acks hold.
 func (r *trial) queueWork() {
 	r.create(&adminv1.Stream{Name: "jobs", Partitions: 1})
 	r.create(&adminv1.Stream{Name: "results", Partitions: 1, IdWindow: durationpb.New(time.Hour)})
 	acked, seen := r.produce("jobs", 1), ledger{}
 	taken := map[uint64]bool{} // the offsets of the jobs that must not run again
+	acks := r.confirmationsOf("workers")
 	for range 2 {
+		receiver := acks.join()
 		q := must(r.connect().Queue(r.ctx, "workers", "jobs",
 			client.AckWait(5*time.Second), client.MaxDeliveries(1000), client.DeadLetter("results.dead")))
 		go func() {
@@ -61,6 +76,7 @@ func (r *trial) queueWork() {
 					r.fail("twice", "the job at offset %d runs again after planned changes", d.Offset)
 				}
 				taken[d.Offset] = true
+				confirmed, forwarded := receiver.receive(d.Record), false
 				slow := time.AfterFunc(2*time.Second, func() { delete(taken, d.Offset) }) // the prefetch may have used the rest
 				switch seen.add(d.Record); {
 				case !r.careful && rand.N(20) == 0:
@@ -69,9 +85,14 @@ func (r *trial) queueWork() {
 				case !r.careful && d.Offset%17 == 0:
 					d.Reject("no")
 				default:
-					r.ok(d.Forward(r.ctx, client.Message{Subject: "results", Value: d.Value}), "forward")
+					forwarded = r.ok(d.Forward(r.ctx, client.Message{Subject: "results", Value: d.Value}), "forward")
 				}
 				slow.Stop()
+				if forwarded && rand.N(5) == 0 {
+					if err := q.Flush(r.ctx); !errors.Is(err, client.ErrNotHeld) && r.ok(err, "flush the acks") {
+						confirmed()
+					}
+				}
 			}
 		}()
 	}

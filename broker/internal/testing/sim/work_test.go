@@ -26,6 +26,8 @@ var workloads = map[string]func(*trial){
 	"group":     (*trial).groupWork,
 	"batches":   (*trial).batchWork,
 	"queue":     (*trial).queueWork,
+	"forward":   (*trial).forwardWork,
+	"import":    (*trial).importWork,
 	"model":     (*trial).modelWork,
 	"readonly":  (*trial).readOnlyWork,
 	"kv":        (*trial).kvWork,
@@ -35,6 +37,9 @@ var workloads = map[string]func(*trial){
 	"nats":      (*trial).natsWork,
 	"kafka":     (*trial).kafkaWork,
 }
+
+// needsNewestFormat reports whether a workload cannot run while cluster.max-format holds the data format back.
+func needsNewestFormat(workload string) bool { return workload == "import" }
 
 // someWorkloads chooses the workloads of a seed.
 func (r *trial) someWorkloads() []string {

@@ -68,9 +68,9 @@ func testFiles() (files []string, err error) {
 	return files, err
 }
 
-// build writes the test binaries of the jobs into dir. productEdits change files of the module.
-func build(ctx context.Context, dir string, productEdits []edit, jobs []job) error {
-	o, err := newOverlay(productEdits)
+// build writes the test binaries of the jobs into dir. faults change files of the module.
+func build(ctx context.Context, dir string, faults []edit, jobs []job) error {
+	o, err := newOverlay(faults)
 	if err != nil {
 		return err
 	}
@@ -94,9 +94,9 @@ func build(ctx context.Context, dir string, productEdits []edit, jobs []job) err
 	return nil
 }
 
-// newOverlay returns the edits of the Go runtime, together with productEdits. It fails for a toolchain that the
-// simulator does not support.
-func newOverlay(productEdits []edit) (overlay, error) {
+// newOverlay returns the edits of the Go runtime and of the product, together with faults. It fails for a toolchain
+// that the simulator does not support.
+func newOverlay(faults []edit) (overlay, error) {
 	if runtime.GOOS != "linux" || !strings.HasPrefix(runtime.Version(), goRelease) {
 		return nil, fmt.Errorf("the simulator needs %s on linux, and this is %s on %s; for another release of Go, update "+
 			"%stesting/sim/run/goedits.go", goRelease, runtime.Version(), runtime.GOOS, partsDir)
@@ -118,6 +118,9 @@ func newOverlay(productEdits []edit) (overlay, error) {
 		return nil, fmt.Errorf("update %stesting/sim/run/goedits.go for %s: %w", partsDir, runtime.Version(), err)
 	}
 	if err := o.add(module, productEdits); err != nil {
+		return nil, fmt.Errorf("update %stesting/sim/run/productedits.go: %w", partsDir, err)
+	}
+	if err := o.add(module, faults); err != nil {
 		return nil, fmt.Errorf("update %stesting/sim/run/planted.go: %w", partsDir, err)
 	}
 	return o, nil

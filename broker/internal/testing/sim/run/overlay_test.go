@@ -29,7 +29,10 @@ func TestOverlay(t *testing.T) {
 	}
 }
 
-func TestPlantedEditsFitTheProduct(t *testing.T) {
+func TestEditsFitTheProduct(t *testing.T) {
+	if err := (overlay{}).add("../../../../..", productEdits); err != nil {
+		t.Errorf("update productedits.go: %v", err)
+	}
 	if err := (overlay{}).add("../../../../..", plantedEdits); err != nil {
 		t.Errorf("update planted.go: %v", err)
 	}

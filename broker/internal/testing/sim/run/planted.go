@@ -25,6 +25,12 @@ var planted = []struct {
 	{"erased-bytes-in-wal", regexp.MustCompile(`\[remains\] wal/.*`), "-mode safety -work erase"},
 	{"ack-before-commit", regexp.MustCompile(`\[(lost|ack)\].*`), ""},
 	{"read-without-confirm", regexp.MustCompile(`\[stale\].*`), ""},
+	{"confirm-commits-early", regexp.MustCompile(`\[(early|undone)\].*`), ""},
+	{"confirm-acks-early", regexp.MustCompile(`\[(early|undone)\].*`), ""},
+	{"false-duplicate", regexp.MustCompile(`\[missing\].*`), "-mode safety -work forward"},
+	{"release-pins-early", regexp.MustCompile(`\[repeated\].*`), "-mode safety -work forward"},
+	{"release-no-pins", regexp.MustCompile(`\[pins\].*`), "-mode safety -work forward"},
+	{"repeat-imported-lines", regexp.MustCompile(`\[repeated\].*`), "-mode safety -work import"},
 }
 
 // plantedEdits put all faults into one build. The environment variable PLANTED turns one on.
@@ -48,7 +54,59 @@ var plantedEdits = []edit{
 	// Only partitions answer without the leader, so the nodes still start with the current catalog.
 	atStart("raft/group_confirm.go", "(g *Group) Confirm(ctx context.Context) error",
 		`if _, ok := g.cfg.Machine.(partitionMachine); ok && storage.Planted == "read-without-confirm" { return nil }`),
+	// The leader confirms the commits of a group, or the acks of a queue, before it replicates them.
+	{file: "broker/internal/consume/ack.go", old: "if needsMajority {", new: "answers = confirmEarly(answers); if needsMajority {"},
+	{file: "broker/internal/consume/planted.go", new: confirmEarly},
+	{file: "raft/partition_sources.go", old: "r.verdict = verdict\n", new: "r.verdict = plantedVerdict(r.ref, verdict)\n"},
+	{file: "raft/partition_inputs.go", old: "Release(key, noted.Progress,", new: "Release(key, plantedProgress(noted.Progress),"},
+	{file: "raft/planted_sources.go", new: wrongSources},
 }
+
+const confirmEarly = `package consume
+
+import "github.com/tidewire/tidewire/storage"
+
+func confirmEarly(all []settlement) (rest []settlement) {
+	for _, s := range all {
+		queue := s.member.group.queue != nil
+		if storage.Planted == "confirm-acks-early" && queue || storage.Planted == "confirm-commits-early" && !queue {
+			s.member.Client.Settled(s.count)
+		} else {
+			rest = append(rest, s)
+		}
+	}
+	return rest
+}
+`
+
+const wrongSources = `package raft
+
+import (
+	"github.com/tidewire/tidewire/internal/record/offsets"
+	"github.com/tidewire/tidewire/internal/sources"
+	"github.com/tidewire/tidewire/storage"
+)
+
+func plantedVerdict(ref *sources.Ref, v sources.Verdict) sources.Verdict {
+	switch {
+	case storage.Planted == "false-duplicate" && v == sources.Unknown: // the partition does not ask the input
+		return sources.Finished
+	case storage.Planted == "repeat-imported-lines" && v == sources.Stored && ref.IsImport():
+		return sources.New
+	}
+	return v
+}
+
+func plantedProgress(p sources.Progress) sources.Progress {
+	switch storage.Planted {
+	case "release-pins-early":
+		p.Ended = offsets.Set{{End: 1 << 62}}
+	case "release-no-pins":
+		p.Ended = nil
+	}
+	return p
+}
+`
 
 const ackEarly = `package raft
 
