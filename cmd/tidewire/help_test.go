@@ -165,10 +165,10 @@ func TestFlagsReadAlike(t *testing.T) {
 
 func TestVersionAndCompletion(t *testing.T) {
 	c := newCLI(t, nil)
-	if out := c.ok("version"); !strings.HasPrefix(out, "tidewire 0.") || !strings.Contains(out, "protocol  1\n") {
+	if out := c.ok("version"); !strings.HasPrefix(out, "tidewire 0.") || !strings.Contains(out, "protocol  2\n") {
 		t.Errorf("version says %q", out)
 	}
-	if out := c.ok("version", "--json"); !strings.Contains(out, `"protocol": 1`) || !strings.Contains(out, `"durable": true`) {
+	if out := c.ok("version", "--json"); !strings.Contains(out, `"protocol": 2`) || !strings.Contains(out, `"durable": true`) {
 		t.Errorf("version --json says %q", out)
 	}
 	if flag, verb := c.ok("--version"), c.ok("version"); flag != verb {

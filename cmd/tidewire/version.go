@@ -27,7 +27,7 @@ type versionInfo struct {
 	Modified bool   `json:"modified" doc:"the source had changes that are not in the commit"`
 	Go       string `json:"go" doc:"version of Go"`
 	Platform string `json:"platform" doc:"operating system and processor"`
-	Protocol int    `json:"protocol" doc:"version of the wire protocol"`
+	Protocol int    `json:"protocol" doc:"highest version of the wire protocol"`
 	Durable  bool   `json:"durable" doc:"false for a test build whose fsync does nothing"`
 }
 
@@ -37,7 +37,7 @@ func currentVersion() versionInfo {
 		Commit:   "unknown",
 		Go:       runtime.Version(),
 		Platform: runtime.GOOS + "/" + runtime.GOARCH,
-		Protocol: wire.Version,
+		Protocol: wire.VersionSources,
 		Durable:  storage.Durable,
 	}
 	if commit != "" {

@@ -18,7 +18,7 @@ func TestHandshakeRefused(t *testing.T) {
 		send []byte
 		code wire.Code
 	}{
-		"version":      {(&wire.Hello{MinVersion: 9, MaxVersion: 9, Role: wire.RoleClient, FrameLimit: wire.DefaultFrameLimit}).AppendTo([]byte(wire.Magic), 0), wire.CodeUnsupported},
+		"version":      {(&wire.Hello{MinVersion: 3, MaxVersion: 9, Role: wire.RoleClient, FrameLimit: wire.DefaultFrameLimit}).AppendTo([]byte(wire.Magic), 0), wire.CodeUnsupported},
 		"not hello":    {wire.Ping{}.AppendTo([]byte(wire.Magic), wire.OpPing, 0), wire.CodeState},
 		"corr":         {Hello().AppendTo([]byte(wire.Magic), 7), wire.CodeState},
 		"peer":         {func() []byte { h := Hello(); h.Role = wire.RolePeer; return h.AppendTo([]byte(wire.Magic), 0) }(), wire.CodeDenied},
@@ -39,6 +39,33 @@ func TestHandshakeRefused(t *testing.T) {
 			}
 			p.RecvEnd()
 		})
+	}
+}
+
+// A connection has the highest version that both sides speak, and only the frames of that version.
+func TestVersionIsAgreed(t *testing.T) {
+	n := StartNode(t, t.TempDir())
+	st := Connect(t, n).Create(wire.CreateStream{Name: "orders"})
+	source := wire.Source{Import: wire.IDOf("nightly"), Subject: "orders"}
+	for _, c := range []struct{ lowest, highest, want uint8 }{{1, 1, 1}, {1, 2, 2}, {2, 2, 2}, {1, 9, 2}} {
+		h := Hello()
+		h.MinVersion = c.lowest
+		h.MaxVersion = c.highest
+		p := Dial(t, n)
+		p.Send(h.AppendTo([]byte(wire.Magic), 0))
+		var w wire.Welcome
+		if err := w.Decode(p.Recv(wire.OpWelcome).Body); err != nil || w.Version != c.want {
+			t.Fatalf("%+v: version %d, %v", c, w.Version, err)
+		}
+		p.Send((&wire.Import{Stream: st.ID, Source: source}).AppendTo(nil, p.Next()))
+		if c.want == wire.VersionSources {
+			p.Recv(wire.OpImported)
+			continue
+		}
+		p.RecvError(wire.CodeUnsupported)
+		corr, _ := p.Open(st, wire.Open{})
+		p.Send(wire.Frame{Op: wire.OpPublish, Version: 3, Corr: corr}.AppendTo(nil))
+		p.RecvError(wire.CodeUnsupported)
 	}
 }
 

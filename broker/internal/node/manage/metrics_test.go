@@ -61,7 +61,7 @@ func TestMetricsAreRight(t *testing.T) {
 	_, fetched := Records(t, p.Recv(wire.OpRecords))
 
 	want := Figures{
-		"tidewire_build_info{commit=abc,go=" + runtime.Version() + ",protocol=1,version=" + env.Version + "}": 1,
+		"tidewire_build_info{commit=abc,go=" + runtime.Version() + ",protocol=2,version=" + env.Version + "}": 1,
 		"tidewire_ready": 1,
 
 		"tidewire_publish_batches_total{code=OK}":               batches + 1,
