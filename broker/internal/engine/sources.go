@@ -96,17 +96,37 @@ func (p *Producer) decideSource(state *catalog.State, s wire.Source) (sources.Re
 		key, err := caller.importKey(p.part.Stream(), s)
 		return sources.Ref{Key: key}, err
 	}
-	st := state.Streams[s.Stream]
-	if st == nil || state.Stream(st.Name) != st || int(s.Partition) >= len(st.Partitions) {
-		return sources.Ref{}, p.awaitCatalog(s)
-	}
-	c := state.Consumers.Reading(s.Consumer, st.ForConsumers())
+	st, c := consumerOf(state, s)
 	if c == nil {
 		return sources.Ref{}, p.awaitCatalog(s)
 	}
 	key := sources.Key{Consumer: s.Consumer, Stream: st.Name, Partition: s.Partition}
-	err := scope.Authorize(caller.MayIndirectly, s.Consumer, consume.ScopeOf(&c.Config), nil)
+	err := scope.Authorize(caller.MayIndirectly, s.Consumer, c, nil)
 	return sources.Ref{Key: key, Generation: s.Generation}, err
+}
+
+// consumerOf returns the stream of a source and the scope of its consumer, or nil if the catalog lacks either.
+func consumerOf(state *catalog.State, s wire.Source) (*catalog.Stream, *scope.Consumer) {
+	st := state.Streams[s.Stream]
+	if st == nil || state.Stream(st.Name) != st || int(s.Partition) >= len(st.Partitions) {
+		return nil, nil
+	}
+	c := state.Consumers.Reading(s.Consumer, st.ForConsumers())
+	if c == nil {
+		return nil, nil
+	}
+	return st, consume.ScopeOf(&c.Config)
+}
+
+// CouldName predicts whether the stream of a subject accepts a source from the client without a refusal or a delay. It
+// writes nothing to the audit log.
+func (c *Caller) CouldName(subject string, s wire.Source) bool {
+	state := c.engine.Catalog.State()
+	if s.Import != (wire.ID{}) {
+		return state.StreamOf(s.Subject) == state.StreamOf(subject) && c.Could(auth.Publish, "", s.Subject)
+	}
+	_, uses := consumerOf(state, s)
+	return uses != nil && scope.Authorize(c.MayUnaudited, s.Consumer, uses, nil) == nil
 }
 
 // awaitCatalog returns nil if the node has caught up with the catalog since the client first named a source. Otherwise

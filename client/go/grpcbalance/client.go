@@ -88,7 +88,8 @@ func (p *publisher) call(
 			break // the node says what is wrong
 		}
 		ctx = For(ctx, r.Message.Subject, r.Message.Key)
-		if r.Message.Id == "" {
+		hasSource := len(r.Message.Input) > 0 || r.Message.Result > 0 || r.Message.Origin != nil // it takes the place of an id
+		if r.Message.Id == "" && !hasSource {
 			r = proto.CloneOf(r) // the request is the caller's
 			r.Message.Id = fmt.Sprintf("%s-%d", p.prefix, p.last.Add(1))
 		}

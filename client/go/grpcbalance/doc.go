@@ -16,10 +16,10 @@
 // The choice only saves time. Any node takes any call, and forwards what is for another one. So forwarded ports
 // or one load balancer work too. The package ignores an advertised address at which another cluster answers.
 //
-// Produce survives the loss of a node. NewClient gives each message an id, unless it has one, and repeats calls that
-// may succeed later until the context ends. The cluster stores a message with the same id once. Consume and GetValue
-// are repeated if their node is partitioned from the others. Streams are not repeated: the application begins another
-// one.
+// Produce survives the loss of a node. NewClient gives each message an id, unless it has an id, input or origin, and
+// repeats calls that may succeed later until the context ends. The cluster stores such a message once. Consume and
+// GetValue are repeated if their node is partitioned from the others. Streams are not repeated: the application begins
+// another one.
 //
 // WithTokenFile and WithTokenSource send a token that changes, such as the JWT of a service account.
 //

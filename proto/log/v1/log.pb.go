@@ -98,7 +98,15 @@ type Message struct {
 	// stream keeps it.
 	Ttl *durationpb.Duration `protobuf:"bytes,7,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// Queues deliver the record only after this time, which is at least 1 ms. Readers see it as the header Tidewire-Delay. Absent: at once.
-	Delay         *durationpb.Duration `protobuf:"bytes,8,opt,name=delay,proto3" json:"delay,omitempty"`
+	Delay *durationpb.Duration `protobuf:"bytes,8,opt,name=delay,proto3" json:"delay,omitempty"`
+	// Makes the message a result of a record from a group or a queue: copy the input of that record. The result is stored once, however late
+	// the record is redelivered. Wait for its acknowledgement before you answer or commit the record: after that, the result is a duplicate or
+	// fails with SOURCE_FINISHED. Not together with id or origin.
+	Input []byte `protobuf:"bytes,9,opt,name=input,proto3" json:"input,omitempty"`
+	// With input: which result of the record this is, from 1. For the same record, each number must have the same subject and key every time.
+	Result uint32 `protobuf:"varint,10,opt,name=result,proto3" json:"result,omitempty"`
+	// Makes the message a part of an import. Not together with id or input.
+	Origin        *Origin `protobuf:"bytes,11,opt,name=origin,proto3" json:"origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -189,6 +197,157 @@ func (x *Message) GetDelay() *durationpb.Duration {
 	return nil
 }
 
+func (x *Message) GetInput() []byte {
+	if x != nil {
+		return x.Input
+	}
+	return nil
+}
+
+func (x *Message) GetResult() uint32 {
+	if x != nil {
+		return x.Result
+	}
+	return 0
+}
+
+func (x *Message) GetOrigin() *Origin {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
+}
+
+// Import names numbered data, such as the lines of a file, that a client may publish again at any time.
+type Import struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Any text that is not empty. Other data need another name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// A subject of the stream that gets the messages. The caller needs permission to publish it. The same name with another subject is another
+	// import.
+	Subject       string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Import) Reset() {
+	*x = Import{}
+	mi := &file_log_v1_log_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Import) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Import) ProtoMessage() {}
+
+func (x *Import) ProtoReflect() protoreflect.Message {
+	mi := &file_log_v1_log_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Import.ProtoReflect.Descriptor instead.
+func (*Import) Descriptor() ([]byte, []int) {
+	return file_log_v1_log_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Import) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Import) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+// Origin is the place of a message in an import. A partition stores each sequence once.
+type Origin struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The import. The field is not called import, because Python reserves that word.
+	Source *Import `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	// Number of the message in the import, below 2^63. It must have the same subject and key every time.
+	Sequence uint64 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// 8 bytes of a hash of the message. If the partition has this sequence with another tag, the message fails with SOURCE_CONFLICT.
+	Tag []byte `protobuf:"bytes,3,opt,name=tag,proto3" json:"tag,omitempty"`
+	// True: a sequence that is finished is a duplicate, without an offset. False: it fails with SOURCE_FINISHED, because the node cannot tell
+	// whether it is the same message. Set it only after you have compared the digests of GetImport.
+	SkipFinished  bool `protobuf:"varint,4,opt,name=skip_finished,json=skipFinished,proto3" json:"skip_finished,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Origin) Reset() {
+	*x = Origin{}
+	mi := &file_log_v1_log_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Origin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Origin) ProtoMessage() {}
+
+func (x *Origin) ProtoReflect() protoreflect.Message {
+	mi := &file_log_v1_log_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Origin.ProtoReflect.Descriptor instead.
+func (*Origin) Descriptor() ([]byte, []int) {
+	return file_log_v1_log_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Origin) GetSource() *Import {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *Origin) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *Origin) GetTag() []byte {
+	if x != nil {
+		return x.Tag
+	}
+	return nil
+}
+
+func (x *Origin) GetSkipFinished() bool {
+	if x != nil {
+		return x.SkipFinished
+	}
+	return false
+}
+
 // Ack says where a record is stored.
 type Ack struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -206,15 +365,17 @@ type Ack struct {
 	Quorum uint32 `protobuf:"varint,6,opt,name=quorum,proto3" json:"quorum,omitempty"`
 	// Number of replicas that vote.
 	Voters uint32 `protobuf:"varint,7,opt,name=voters,proto3" json:"voters,omitempty"`
-	// A record with the same id was stored before, and this one was not. offset is that of the first record, and epoch is 0.
-	Duplicate     bool `protobuf:"varint,8,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
+	// The same record was stored before, by its id, input or origin, and this one was not. offset is that of the first record, and epoch is 0.
+	Duplicate bool `protobuf:"varint,8,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
+	// The message is a duplicate because of skip_finished. The node does not know where it is stored, so only message and duplicate are set.
+	Skipped       bool `protobuf:"varint,9,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_log_v1_log_proto_msgTypes[2]
+	mi := &file_log_v1_log_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -226,7 +387,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[2]
+	mi := &file_log_v1_log_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -239,7 +400,7 @@ func (x *Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ack.ProtoReflect.Descriptor instead.
 func (*Ack) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{2}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Ack) GetMessage() uint64 {
@@ -298,6 +459,13 @@ func (x *Ack) GetDuplicate() bool {
 	return false
 }
 
+func (x *Ack) GetSkipped() bool {
+	if x != nil {
+		return x.Skipped
+	}
+	return false
+}
+
 type ProduceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The record.
@@ -308,7 +476,7 @@ type ProduceRequest struct {
 
 func (x *ProduceRequest) Reset() {
 	*x = ProduceRequest{}
-	mi := &file_log_v1_log_proto_msgTypes[3]
+	mi := &file_log_v1_log_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -320,7 +488,7 @@ func (x *ProduceRequest) String() string {
 func (*ProduceRequest) ProtoMessage() {}
 
 func (x *ProduceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[3]
+	mi := &file_log_v1_log_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -333,7 +501,7 @@ func (x *ProduceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProduceRequest.ProtoReflect.Descriptor instead.
 func (*ProduceRequest) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{3}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ProduceRequest) GetMessage() *Message {
@@ -353,7 +521,7 @@ type ProduceResponse struct {
 
 func (x *ProduceResponse) Reset() {
 	*x = ProduceResponse{}
-	mi := &file_log_v1_log_proto_msgTypes[4]
+	mi := &file_log_v1_log_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -365,7 +533,7 @@ func (x *ProduceResponse) String() string {
 func (*ProduceResponse) ProtoMessage() {}
 
 func (x *ProduceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[4]
+	mi := &file_log_v1_log_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -378,7 +546,7 @@ func (x *ProduceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProduceResponse.ProtoReflect.Descriptor instead.
 func (*ProduceResponse) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{4}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ProduceResponse) GetAck() *Ack {
@@ -398,7 +566,7 @@ type ProduceStreamRequest struct {
 
 func (x *ProduceStreamRequest) Reset() {
 	*x = ProduceStreamRequest{}
-	mi := &file_log_v1_log_proto_msgTypes[5]
+	mi := &file_log_v1_log_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -410,7 +578,7 @@ func (x *ProduceStreamRequest) String() string {
 func (*ProduceStreamRequest) ProtoMessage() {}
 
 func (x *ProduceStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[5]
+	mi := &file_log_v1_log_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -423,7 +591,7 @@ func (x *ProduceStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProduceStreamRequest.ProtoReflect.Descriptor instead.
 func (*ProduceStreamRequest) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{5}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ProduceStreamRequest) GetMessages() []*Message {
@@ -443,7 +611,7 @@ type ProduceStreamResponse struct {
 
 func (x *ProduceStreamResponse) Reset() {
 	*x = ProduceStreamResponse{}
-	mi := &file_log_v1_log_proto_msgTypes[6]
+	mi := &file_log_v1_log_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -455,7 +623,7 @@ func (x *ProduceStreamResponse) String() string {
 func (*ProduceStreamResponse) ProtoMessage() {}
 
 func (x *ProduceStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[6]
+	mi := &file_log_v1_log_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -468,7 +636,7 @@ func (x *ProduceStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProduceStreamResponse.ProtoReflect.Descriptor instead.
 func (*ProduceStreamResponse) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{6}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ProduceStreamResponse) GetAcks() []*Ack {
@@ -497,7 +665,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_log_v1_log_proto_msgTypes[7]
+	mi := &file_log_v1_log_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -509,7 +677,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[7]
+	mi := &file_log_v1_log_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -522,7 +690,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{7}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Start) GetFrom() isStart_From {
@@ -644,14 +812,16 @@ type Record struct {
 	// From a queue: how often it has delivered the record, with this time. After a failure of a node the number can be too low.
 	Deliveries uint32 `protobuf:"varint,12,opt,name=deliveries,proto3" json:"deliveries,omitempty"`
 	// Number of the term of the leader that stored the record.
-	Epoch         uint64 `protobuf:"varint,13,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Epoch uint64 `protobuf:"varint,13,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// From a group or a queue: identifies the record for its results; see Message. It is opaque, and valid in any call to any node of the cluster.
+	Input         []byte `protobuf:"bytes,14,opt,name=input,proto3" json:"input,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_log_v1_log_proto_msgTypes[8]
+	mi := &file_log_v1_log_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -663,7 +833,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[8]
+	mi := &file_log_v1_log_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -676,7 +846,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{8}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Record) GetStream() string {
@@ -770,6 +940,13 @@ func (x *Record) GetEpoch() uint64 {
 	return 0
 }
 
+func (x *Record) GetInput() []byte {
+	if x != nil {
+		return x.Input
+	}
+	return nil
+}
+
 type ConsumeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the stream.
@@ -795,7 +972,7 @@ type ConsumeRequest struct {
 
 func (x *ConsumeRequest) Reset() {
 	*x = ConsumeRequest{}
-	mi := &file_log_v1_log_proto_msgTypes[9]
+	mi := &file_log_v1_log_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -807,7 +984,7 @@ func (x *ConsumeRequest) String() string {
 func (*ConsumeRequest) ProtoMessage() {}
 
 func (x *ConsumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[9]
+	mi := &file_log_v1_log_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -820,7 +997,7 @@ func (x *ConsumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeRequest.ProtoReflect.Descriptor instead.
 func (*ConsumeRequest) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{9}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ConsumeRequest) GetStream() string {
@@ -897,7 +1074,7 @@ type ConsumeResponse struct {
 
 func (x *ConsumeResponse) Reset() {
 	*x = ConsumeResponse{}
-	mi := &file_log_v1_log_proto_msgTypes[10]
+	mi := &file_log_v1_log_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -909,7 +1086,7 @@ func (x *ConsumeResponse) String() string {
 func (*ConsumeResponse) ProtoMessage() {}
 
 func (x *ConsumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[10]
+	mi := &file_log_v1_log_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -922,7 +1099,7 @@ func (x *ConsumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeResponse.ProtoReflect.Descriptor instead.
 func (*ConsumeResponse) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{10}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ConsumeResponse) GetRecords() []*Record {
@@ -987,7 +1164,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_log_v1_log_proto_msgTypes[11]
+	mi := &file_log_v1_log_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -999,7 +1176,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[11]
+	mi := &file_log_v1_log_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1012,7 +1189,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{11}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Position) GetStream() string {
@@ -1100,7 +1277,7 @@ type ConsumeStreamRequest struct {
 
 func (x *ConsumeStreamRequest) Reset() {
 	*x = ConsumeStreamRequest{}
-	mi := &file_log_v1_log_proto_msgTypes[12]
+	mi := &file_log_v1_log_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1112,7 +1289,7 @@ func (x *ConsumeStreamRequest) String() string {
 func (*ConsumeStreamRequest) ProtoMessage() {}
 
 func (x *ConsumeStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[12]
+	mi := &file_log_v1_log_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1125,7 +1302,7 @@ func (x *ConsumeStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeStreamRequest.ProtoReflect.Descriptor instead.
 func (*ConsumeStreamRequest) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{12}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ConsumeStreamRequest) GetFilter() string {
@@ -1223,7 +1400,7 @@ type QueueSettings struct {
 
 func (x *QueueSettings) Reset() {
 	*x = QueueSettings{}
-	mi := &file_log_v1_log_proto_msgTypes[13]
+	mi := &file_log_v1_log_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1235,7 +1412,7 @@ func (x *QueueSettings) String() string {
 func (*QueueSettings) ProtoMessage() {}
 
 func (x *QueueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[13]
+	mi := &file_log_v1_log_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1248,7 +1425,7 @@ func (x *QueueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
 func (*QueueSettings) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{13}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *QueueSettings) GetAckWait() *durationpb.Duration {
@@ -1299,7 +1476,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_log_v1_log_proto_msgTypes[14]
+	mi := &file_log_v1_log_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1311,7 +1488,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[14]
+	mi := &file_log_v1_log_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1324,7 +1501,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{14}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Answer) GetDelivery() uint64 {
@@ -1426,7 +1603,7 @@ type ConsumeStreamResponse struct {
 
 func (x *ConsumeStreamResponse) Reset() {
 	*x = ConsumeStreamResponse{}
-	mi := &file_log_v1_log_proto_msgTypes[15]
+	mi := &file_log_v1_log_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1438,7 +1615,7 @@ func (x *ConsumeStreamResponse) String() string {
 func (*ConsumeStreamResponse) ProtoMessage() {}
 
 func (x *ConsumeStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[15]
+	mi := &file_log_v1_log_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1451,7 +1628,7 @@ func (x *ConsumeStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeStreamResponse.ProtoReflect.Descriptor instead.
 func (*ConsumeStreamResponse) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{15}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ConsumeStreamResponse) GetRecords() []*Record {
@@ -1509,7 +1686,7 @@ type Problem struct {
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_log_v1_log_proto_msgTypes[16]
+	mi := &file_log_v1_log_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1521,7 +1698,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[16]
+	mi := &file_log_v1_log_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1534,7 +1711,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{16}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Problem) GetReason() string {
@@ -1607,7 +1784,7 @@ type WatchNodeRequest struct {
 
 func (x *WatchNodeRequest) Reset() {
 	*x = WatchNodeRequest{}
-	mi := &file_log_v1_log_proto_msgTypes[17]
+	mi := &file_log_v1_log_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1619,7 +1796,7 @@ func (x *WatchNodeRequest) String() string {
 func (*WatchNodeRequest) ProtoMessage() {}
 
 func (x *WatchNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[17]
+	mi := &file_log_v1_log_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1632,7 +1809,7 @@ func (x *WatchNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchNodeRequest.ProtoReflect.Descriptor instead.
 func (*WatchNodeRequest) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{17}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{19}
 }
 
 type WatchNodeResponse struct {
@@ -1653,7 +1830,7 @@ type WatchNodeResponse struct {
 
 func (x *WatchNodeResponse) Reset() {
 	*x = WatchNodeResponse{}
-	mi := &file_log_v1_log_proto_msgTypes[18]
+	mi := &file_log_v1_log_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1665,7 +1842,7 @@ func (x *WatchNodeResponse) String() string {
 func (*WatchNodeResponse) ProtoMessage() {}
 
 func (x *WatchNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[18]
+	mi := &file_log_v1_log_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1678,7 +1855,7 @@ func (x *WatchNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchNodeResponse.ProtoReflect.Descriptor instead.
 func (*WatchNodeResponse) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{18}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *WatchNodeResponse) GetNode() uint64 {
@@ -1729,7 +1906,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_log_v1_log_proto_msgTypes[19]
+	mi := &file_log_v1_log_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1741,7 +1918,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[19]
+	mi := &file_log_v1_log_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1754,7 +1931,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{19}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Node) GetId() uint64 {
@@ -1790,7 +1967,7 @@ type StreamPlace struct {
 
 func (x *StreamPlace) Reset() {
 	*x = StreamPlace{}
-	mi := &file_log_v1_log_proto_msgTypes[20]
+	mi := &file_log_v1_log_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1802,7 +1979,7 @@ func (x *StreamPlace) String() string {
 func (*StreamPlace) ProtoMessage() {}
 
 func (x *StreamPlace) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[20]
+	mi := &file_log_v1_log_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1815,7 +1992,7 @@ func (x *StreamPlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamPlace.ProtoReflect.Descriptor instead.
 func (*StreamPlace) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{20}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StreamPlace) GetId() uint64 {
@@ -1867,7 +2044,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_log_v1_log_proto_msgTypes[21]
+	mi := &file_log_v1_log_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1879,7 +2056,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[21]
+	mi := &file_log_v1_log_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1892,7 +2069,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{21}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Replica) GetPartition() uint32 {
@@ -1926,7 +2103,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_log_v1_log_proto_msgTypes[22]
+	mi := &file_log_v1_log_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1938,7 +2115,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[22]
+	mi := &file_log_v1_log_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1951,7 +2128,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{22}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Entry) GetValue() []byte {
@@ -1994,7 +2171,7 @@ type GetValueRequest struct {
 
 func (x *GetValueRequest) Reset() {
 	*x = GetValueRequest{}
-	mi := &file_log_v1_log_proto_msgTypes[23]
+	mi := &file_log_v1_log_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2006,7 +2183,7 @@ func (x *GetValueRequest) String() string {
 func (*GetValueRequest) ProtoMessage() {}
 
 func (x *GetValueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[23]
+	mi := &file_log_v1_log_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2019,7 +2196,7 @@ func (x *GetValueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetValueRequest.ProtoReflect.Descriptor instead.
 func (*GetValueRequest) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{23}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GetValueRequest) GetStream() string {
@@ -2046,7 +2223,7 @@ type GetValueResponse struct {
 
 func (x *GetValueResponse) Reset() {
 	*x = GetValueResponse{}
-	mi := &file_log_v1_log_proto_msgTypes[24]
+	mi := &file_log_v1_log_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2058,7 +2235,7 @@ func (x *GetValueResponse) String() string {
 func (*GetValueResponse) ProtoMessage() {}
 
 func (x *GetValueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[24]
+	mi := &file_log_v1_log_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2071,7 +2248,7 @@ func (x *GetValueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetValueResponse.ProtoReflect.Descriptor instead.
 func (*GetValueResponse) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{24}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *GetValueResponse) GetEntry() *Entry {
@@ -2104,7 +2281,7 @@ type PutValueRequest struct {
 
 func (x *PutValueRequest) Reset() {
 	*x = PutValueRequest{}
-	mi := &file_log_v1_log_proto_msgTypes[25]
+	mi := &file_log_v1_log_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2116,7 +2293,7 @@ func (x *PutValueRequest) String() string {
 func (*PutValueRequest) ProtoMessage() {}
 
 func (x *PutValueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[25]
+	mi := &file_log_v1_log_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2129,7 +2306,7 @@ func (x *PutValueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutValueRequest.ProtoReflect.Descriptor instead.
 func (*PutValueRequest) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{25}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PutValueRequest) GetStream() string {
@@ -2213,7 +2390,7 @@ type PutValueResponse struct {
 
 func (x *PutValueResponse) Reset() {
 	*x = PutValueResponse{}
-	mi := &file_log_v1_log_proto_msgTypes[26]
+	mi := &file_log_v1_log_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2225,7 +2402,7 @@ func (x *PutValueResponse) String() string {
 func (*PutValueResponse) ProtoMessage() {}
 
 func (x *PutValueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[26]
+	mi := &file_log_v1_log_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2238,7 +2415,7 @@ func (x *PutValueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutValueResponse.ProtoReflect.Descriptor instead.
 func (*PutValueResponse) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{26}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PutValueResponse) GetRevision() uint64 {
@@ -2266,7 +2443,7 @@ type DeleteValueRequest struct {
 
 func (x *DeleteValueRequest) Reset() {
 	*x = DeleteValueRequest{}
-	mi := &file_log_v1_log_proto_msgTypes[27]
+	mi := &file_log_v1_log_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2278,7 +2455,7 @@ func (x *DeleteValueRequest) String() string {
 func (*DeleteValueRequest) ProtoMessage() {}
 
 func (x *DeleteValueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[27]
+	mi := &file_log_v1_log_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2291,7 +2468,7 @@ func (x *DeleteValueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteValueRequest.ProtoReflect.Descriptor instead.
 func (*DeleteValueRequest) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{27}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DeleteValueRequest) GetStream() string {
@@ -2343,7 +2520,7 @@ type DeleteValueResponse struct {
 
 func (x *DeleteValueResponse) Reset() {
 	*x = DeleteValueResponse{}
-	mi := &file_log_v1_log_proto_msgTypes[28]
+	mi := &file_log_v1_log_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2355,7 +2532,7 @@ func (x *DeleteValueResponse) String() string {
 func (*DeleteValueResponse) ProtoMessage() {}
 
 func (x *DeleteValueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[28]
+	mi := &file_log_v1_log_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2368,7 +2545,7 @@ func (x *DeleteValueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteValueResponse.ProtoReflect.Descriptor instead.
 func (*DeleteValueResponse) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{28}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{30}
 }
 
 type GetHistoryRequest struct {
@@ -2383,7 +2560,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_log_v1_log_proto_msgTypes[29]
+	mi := &file_log_v1_log_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2395,7 +2572,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[29]
+	mi := &file_log_v1_log_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2408,7 +2585,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{29}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GetHistoryRequest) GetStream() string {
@@ -2435,7 +2612,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_log_v1_log_proto_msgTypes[30]
+	mi := &file_log_v1_log_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2447,7 +2624,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_log_v1_log_proto_msgTypes[30]
+	mi := &file_log_v1_log_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2460,12 +2637,302 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_log_v1_log_proto_rawDescGZIP(), []int{30}
+	return file_log_v1_log_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *GetHistoryResponse) GetEntry() *Entry {
 	if x != nil {
 		return x.Entry
+	}
+	return nil
+}
+
+type GetImportRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The import.
+	Source        *Import `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetImportRequest) Reset() {
+	*x = GetImportRequest{}
+	mi := &file_log_v1_log_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetImportRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetImportRequest) ProtoMessage() {}
+
+func (x *GetImportRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_log_v1_log_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetImportRequest.ProtoReflect.Descriptor instead.
+func (*GetImportRequest) Descriptor() ([]byte, []int) {
+	return file_log_v1_log_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *GetImportRequest) GetSource() *Import {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+// GetImportResponse describes one partition. Each partition has at least one response, and more if its list is long.
+type GetImportResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Number of the partition in the stream, from 0.
+	Partition uint32 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	// The partition has all its messages below this sequence. Continue at the lowest value of all partitions. 0: none is finished.
+	Finished uint64 `protobuf:"varint,2,opt,name=finished,proto3" json:"finished,omitempty"`
+	// The digest that FinishImport has stored with finished.
+	Digest []byte `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"`
+	// The messages from finished on that the partition has stored, ascending.
+	Unfinished    []*ImportedMessage `protobuf:"bytes,4,rep,name=unfinished,proto3" json:"unfinished,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetImportResponse) Reset() {
+	*x = GetImportResponse{}
+	mi := &file_log_v1_log_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetImportResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetImportResponse) ProtoMessage() {}
+
+func (x *GetImportResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_log_v1_log_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetImportResponse.ProtoReflect.Descriptor instead.
+func (*GetImportResponse) Descriptor() ([]byte, []int) {
+	return file_log_v1_log_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *GetImportResponse) GetPartition() uint32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *GetImportResponse) GetFinished() uint64 {
+	if x != nil {
+		return x.Finished
+	}
+	return 0
+}
+
+func (x *GetImportResponse) GetDigest() []byte {
+	if x != nil {
+		return x.Digest
+	}
+	return nil
+}
+
+func (x *GetImportResponse) GetUnfinished() []*ImportedMessage {
+	if x != nil {
+		return x.Unfinished
+	}
+	return nil
+}
+
+// ImportedMessage is a stored message of an import.
+type ImportedMessage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The sequence of its Origin.
+	Sequence uint64 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// The tag of its Origin.
+	Tag           []byte `protobuf:"bytes,2,opt,name=tag,proto3" json:"tag,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportedMessage) Reset() {
+	*x = ImportedMessage{}
+	mi := &file_log_v1_log_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportedMessage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportedMessage) ProtoMessage() {}
+
+func (x *ImportedMessage) ProtoReflect() protoreflect.Message {
+	mi := &file_log_v1_log_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportedMessage.ProtoReflect.Descriptor instead.
+func (*ImportedMessage) Descriptor() ([]byte, []int) {
+	return file_log_v1_log_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *ImportedMessage) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *ImportedMessage) GetTag() []byte {
+	if x != nil {
+		return x.Tag
+	}
+	return nil
+}
+
+type FinishImportRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The import.
+	Source *Import `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	// All messages below this sequence have their acknowledgement, so the cluster stores none of them from now on. At least 1.
+	Finished uint64 `protobuf:"varint,2,opt,name=finished,proto3" json:"finished,omitempty"`
+	// A hash of all messages below finished, 1 to 64 bytes. A later run compares it, and so detects other data under the same name.
+	Digest        []byte `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FinishImportRequest) Reset() {
+	*x = FinishImportRequest{}
+	mi := &file_log_v1_log_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FinishImportRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FinishImportRequest) ProtoMessage() {}
+
+func (x *FinishImportRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_log_v1_log_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FinishImportRequest.ProtoReflect.Descriptor instead.
+func (*FinishImportRequest) Descriptor() ([]byte, []int) {
+	return file_log_v1_log_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *FinishImportRequest) GetSource() *Import {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *FinishImportRequest) GetFinished() uint64 {
+	if x != nil {
+		return x.Finished
+	}
+	return 0
+}
+
+func (x *FinishImportRequest) GetDigest() []byte {
+	if x != nil {
+		return x.Digest
+	}
+	return nil
+}
+
+type FinishImportResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The highest value that a partition has. It is above that of the request if another run has come further.
+	Finished uint64 `protobuf:"varint,1,opt,name=finished,proto3" json:"finished,omitempty"`
+	// The digest that belongs to it. If the request has the same finished and another digest, another run has published other data.
+	Digest        []byte `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FinishImportResponse) Reset() {
+	*x = FinishImportResponse{}
+	mi := &file_log_v1_log_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FinishImportResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FinishImportResponse) ProtoMessage() {}
+
+func (x *FinishImportResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_log_v1_log_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FinishImportResponse.ProtoReflect.Descriptor instead.
+func (*FinishImportResponse) Descriptor() ([]byte, []int) {
+	return file_log_v1_log_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *FinishImportResponse) GetFinished() uint64 {
+	if x != nil {
+		return x.Finished
+	}
+	return 0
+}
+
+func (x *FinishImportResponse) GetDigest() []byte {
+	if x != nil {
+		return x.Digest
 	}
 	return nil
 }
@@ -2477,7 +2944,7 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\x10log/v1/log.proto\x12\x0ftidewire.log.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"2\n" +
 	"\x06Header\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value\"\x9c\x02\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\"\xfb\x02\n" +
 	"\aMessage\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x14\n" +
@@ -2486,7 +2953,19 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\x04time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x0e\n" +
 	"\x02id\x18\x06 \x01(\tR\x02id\x12+\n" +
 	"\x03ttl\x18\a \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12/\n" +
-	"\x05delay\x18\b \x01(\v2\x19.google.protobuf.DurationR\x05delay\"\xd1\x01\n" +
+	"\x05delay\x18\b \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12\x14\n" +
+	"\x05input\x18\t \x01(\fR\x05input\x12\x16\n" +
+	"\x06result\x18\n" +
+	" \x01(\rR\x06result\x12/\n" +
+	"\x06origin\x18\v \x01(\v2\x17.tidewire.log.v1.OriginR\x06origin\"6\n" +
+	"\x06Import\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\asubject\x18\x02 \x01(\tR\asubject\"\x8c\x01\n" +
+	"\x06Origin\x12/\n" +
+	"\x06source\x18\x01 \x01(\v2\x17.tidewire.log.v1.ImportR\x06source\x12\x1a\n" +
+	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x10\n" +
+	"\x03tag\x18\x03 \x01(\fR\x03tag\x12#\n" +
+	"\rskip_finished\x18\x04 \x01(\bR\fskipFinished\"\xeb\x01\n" +
 	"\x03Ack\x12\x18\n" +
 	"\amessage\x18\x01 \x01(\x04R\amessage\x12\x16\n" +
 	"\x06stream\x18\x02 \x01(\tR\x06stream\x12\x1c\n" +
@@ -2495,7 +2974,8 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\x05epoch\x18\x05 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06quorum\x18\x06 \x01(\rR\x06quorum\x12\x16\n" +
 	"\x06voters\x18\a \x01(\rR\x06voters\x12\x1c\n" +
-	"\tduplicate\x18\b \x01(\bR\tduplicate\"D\n" +
+	"\tduplicate\x18\b \x01(\bR\tduplicate\x12\x18\n" +
+	"\askipped\x18\t \x01(\bR\askipped\"D\n" +
 	"\x0eProduceRequest\x122\n" +
 	"\amessage\x18\x01 \x01(\v2\x18.tidewire.log.v1.MessageR\amessage\"9\n" +
 	"\x0fProduceResponse\x12&\n" +
@@ -2510,7 +2990,7 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\x06offset\x18\x03 \x01(\x04H\x00R\x06offset\x120\n" +
 	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x04time\x12\x14\n" +
 	"\x04last\x18\x05 \x01(\rH\x00R\x04lastB\x06\n" +
-	"\x04from\"\xa7\x03\n" +
+	"\x04from\"\xbd\x03\n" +
 	"\x06Record\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tstream_id\x18\x02 \x01(\x04R\bstreamId\x12\x1c\n" +
@@ -2528,7 +3008,8 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\n" +
 	"deliveries\x18\f \x01(\rR\n" +
 	"deliveries\x12\x14\n" +
-	"\x05epoch\x18\r \x01(\x04R\x05epoch\"\xb6\x02\n" +
+	"\x05epoch\x18\r \x01(\x04R\x05epoch\x12\x14\n" +
+	"\x05input\x18\x0e \x01(\fR\x05input\"\xb6\x02\n" +
 	"\x0eConsumeRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12,\n" +
@@ -2645,7 +3126,26 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\"B\n" +
 	"\x12GetHistoryResponse\x12,\n" +
-	"\x05entry\x18\x01 \x01(\v2\x16.tidewire.log.v1.EntryR\x05entry2\x9b\x06\n" +
+	"\x05entry\x18\x01 \x01(\v2\x16.tidewire.log.v1.EntryR\x05entry\"C\n" +
+	"\x10GetImportRequest\x12/\n" +
+	"\x06source\x18\x01 \x01(\v2\x17.tidewire.log.v1.ImportR\x06source\"\xa7\x01\n" +
+	"\x11GetImportResponse\x12\x1c\n" +
+	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x1a\n" +
+	"\bfinished\x18\x02 \x01(\x04R\bfinished\x12\x16\n" +
+	"\x06digest\x18\x03 \x01(\fR\x06digest\x12@\n" +
+	"\n" +
+	"unfinished\x18\x04 \x03(\v2 .tidewire.log.v1.ImportedMessageR\n" +
+	"unfinished\"?\n" +
+	"\x0fImportedMessage\x12\x1a\n" +
+	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x10\n" +
+	"\x03tag\x18\x02 \x01(\fR\x03tag\"z\n" +
+	"\x13FinishImportRequest\x12/\n" +
+	"\x06source\x18\x01 \x01(\v2\x17.tidewire.log.v1.ImportR\x06source\x12\x1a\n" +
+	"\bfinished\x18\x02 \x01(\x04R\bfinished\x12\x16\n" +
+	"\x06digest\x18\x03 \x01(\fR\x06digest\"J\n" +
+	"\x14FinishImportResponse\x12\x1a\n" +
+	"\bfinished\x18\x01 \x01(\x04R\bfinished\x12\x16\n" +
+	"\x06digest\x18\x02 \x01(\fR\x06digest2\xce\a\n" +
 	"\n" +
 	"LogService\x12L\n" +
 	"\aProduce\x12\x1f.tidewire.log.v1.ProduceRequest\x1a .tidewire.log.v1.ProduceResponse\x12b\n" +
@@ -2657,7 +3157,9 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\bPutValue\x12 .tidewire.log.v1.PutValueRequest\x1a!.tidewire.log.v1.PutValueResponse\x12X\n" +
 	"\vDeleteValue\x12#.tidewire.log.v1.DeleteValueRequest\x1a$.tidewire.log.v1.DeleteValueResponse\x12W\n" +
 	"\n" +
-	"GetHistory\x12\".tidewire.log.v1.GetHistoryRequest\x1a#.tidewire.log.v1.GetHistoryResponse0\x01B1Z/github.com/tidewire/tidewire/proto/log/v1;logv1b\x06proto3"
+	"GetHistory\x12\".tidewire.log.v1.GetHistoryRequest\x1a#.tidewire.log.v1.GetHistoryResponse0\x01\x12T\n" +
+	"\tGetImport\x12!.tidewire.log.v1.GetImportRequest\x1a\".tidewire.log.v1.GetImportResponse0\x01\x12[\n" +
+	"\fFinishImport\x12$.tidewire.log.v1.FinishImportRequest\x1a%.tidewire.log.v1.FinishImportResponseB1Z/github.com/tidewire/tidewire/proto/log/v1;logv1b\x06proto3"
 
 var (
 	file_log_v1_log_proto_rawDescOnce sync.Once
@@ -2671,103 +3173,119 @@ func file_log_v1_log_proto_rawDescGZIP() []byte {
 	return file_log_v1_log_proto_rawDescData
 }
 
-var file_log_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_log_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_log_v1_log_proto_goTypes = []any{
 	(*Header)(nil),                // 0: tidewire.log.v1.Header
 	(*Message)(nil),               // 1: tidewire.log.v1.Message
-	(*Ack)(nil),                   // 2: tidewire.log.v1.Ack
-	(*ProduceRequest)(nil),        // 3: tidewire.log.v1.ProduceRequest
-	(*ProduceResponse)(nil),       // 4: tidewire.log.v1.ProduceResponse
-	(*ProduceStreamRequest)(nil),  // 5: tidewire.log.v1.ProduceStreamRequest
-	(*ProduceStreamResponse)(nil), // 6: tidewire.log.v1.ProduceStreamResponse
-	(*Start)(nil),                 // 7: tidewire.log.v1.Start
-	(*Record)(nil),                // 8: tidewire.log.v1.Record
-	(*ConsumeRequest)(nil),        // 9: tidewire.log.v1.ConsumeRequest
-	(*ConsumeResponse)(nil),       // 10: tidewire.log.v1.ConsumeResponse
-	(*Position)(nil),              // 11: tidewire.log.v1.Position
-	(*ConsumeStreamRequest)(nil),  // 12: tidewire.log.v1.ConsumeStreamRequest
-	(*QueueSettings)(nil),         // 13: tidewire.log.v1.QueueSettings
-	(*Answer)(nil),                // 14: tidewire.log.v1.Answer
-	(*ConsumeStreamResponse)(nil), // 15: tidewire.log.v1.ConsumeStreamResponse
-	(*Problem)(nil),               // 16: tidewire.log.v1.Problem
-	(*WatchNodeRequest)(nil),      // 17: tidewire.log.v1.WatchNodeRequest
-	(*WatchNodeResponse)(nil),     // 18: tidewire.log.v1.WatchNodeResponse
-	(*Node)(nil),                  // 19: tidewire.log.v1.Node
-	(*StreamPlace)(nil),           // 20: tidewire.log.v1.StreamPlace
-	(*Replica)(nil),               // 21: tidewire.log.v1.Replica
-	(*Entry)(nil),                 // 22: tidewire.log.v1.Entry
-	(*GetValueRequest)(nil),       // 23: tidewire.log.v1.GetValueRequest
-	(*GetValueResponse)(nil),      // 24: tidewire.log.v1.GetValueResponse
-	(*PutValueRequest)(nil),       // 25: tidewire.log.v1.PutValueRequest
-	(*PutValueResponse)(nil),      // 26: tidewire.log.v1.PutValueResponse
-	(*DeleteValueRequest)(nil),    // 27: tidewire.log.v1.DeleteValueRequest
-	(*DeleteValueResponse)(nil),   // 28: tidewire.log.v1.DeleteValueResponse
-	(*GetHistoryRequest)(nil),     // 29: tidewire.log.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),    // 30: tidewire.log.v1.GetHistoryResponse
-	(*timestamppb.Timestamp)(nil), // 31: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 32: google.protobuf.Duration
+	(*Import)(nil),                // 2: tidewire.log.v1.Import
+	(*Origin)(nil),                // 3: tidewire.log.v1.Origin
+	(*Ack)(nil),                   // 4: tidewire.log.v1.Ack
+	(*ProduceRequest)(nil),        // 5: tidewire.log.v1.ProduceRequest
+	(*ProduceResponse)(nil),       // 6: tidewire.log.v1.ProduceResponse
+	(*ProduceStreamRequest)(nil),  // 7: tidewire.log.v1.ProduceStreamRequest
+	(*ProduceStreamResponse)(nil), // 8: tidewire.log.v1.ProduceStreamResponse
+	(*Start)(nil),                 // 9: tidewire.log.v1.Start
+	(*Record)(nil),                // 10: tidewire.log.v1.Record
+	(*ConsumeRequest)(nil),        // 11: tidewire.log.v1.ConsumeRequest
+	(*ConsumeResponse)(nil),       // 12: tidewire.log.v1.ConsumeResponse
+	(*Position)(nil),              // 13: tidewire.log.v1.Position
+	(*ConsumeStreamRequest)(nil),  // 14: tidewire.log.v1.ConsumeStreamRequest
+	(*QueueSettings)(nil),         // 15: tidewire.log.v1.QueueSettings
+	(*Answer)(nil),                // 16: tidewire.log.v1.Answer
+	(*ConsumeStreamResponse)(nil), // 17: tidewire.log.v1.ConsumeStreamResponse
+	(*Problem)(nil),               // 18: tidewire.log.v1.Problem
+	(*WatchNodeRequest)(nil),      // 19: tidewire.log.v1.WatchNodeRequest
+	(*WatchNodeResponse)(nil),     // 20: tidewire.log.v1.WatchNodeResponse
+	(*Node)(nil),                  // 21: tidewire.log.v1.Node
+	(*StreamPlace)(nil),           // 22: tidewire.log.v1.StreamPlace
+	(*Replica)(nil),               // 23: tidewire.log.v1.Replica
+	(*Entry)(nil),                 // 24: tidewire.log.v1.Entry
+	(*GetValueRequest)(nil),       // 25: tidewire.log.v1.GetValueRequest
+	(*GetValueResponse)(nil),      // 26: tidewire.log.v1.GetValueResponse
+	(*PutValueRequest)(nil),       // 27: tidewire.log.v1.PutValueRequest
+	(*PutValueResponse)(nil),      // 28: tidewire.log.v1.PutValueResponse
+	(*DeleteValueRequest)(nil),    // 29: tidewire.log.v1.DeleteValueRequest
+	(*DeleteValueResponse)(nil),   // 30: tidewire.log.v1.DeleteValueResponse
+	(*GetHistoryRequest)(nil),     // 31: tidewire.log.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),    // 32: tidewire.log.v1.GetHistoryResponse
+	(*GetImportRequest)(nil),      // 33: tidewire.log.v1.GetImportRequest
+	(*GetImportResponse)(nil),     // 34: tidewire.log.v1.GetImportResponse
+	(*ImportedMessage)(nil),       // 35: tidewire.log.v1.ImportedMessage
+	(*FinishImportRequest)(nil),   // 36: tidewire.log.v1.FinishImportRequest
+	(*FinishImportResponse)(nil),  // 37: tidewire.log.v1.FinishImportResponse
+	(*timestamppb.Timestamp)(nil), // 38: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 39: google.protobuf.Duration
 }
 var file_log_v1_log_proto_depIdxs = []int32{
 	0,  // 0: tidewire.log.v1.Message.headers:type_name -> tidewire.log.v1.Header
-	31, // 1: tidewire.log.v1.Message.time:type_name -> google.protobuf.Timestamp
-	32, // 2: tidewire.log.v1.Message.ttl:type_name -> google.protobuf.Duration
-	32, // 3: tidewire.log.v1.Message.delay:type_name -> google.protobuf.Duration
-	1,  // 4: tidewire.log.v1.ProduceRequest.message:type_name -> tidewire.log.v1.Message
-	2,  // 5: tidewire.log.v1.ProduceResponse.ack:type_name -> tidewire.log.v1.Ack
-	1,  // 6: tidewire.log.v1.ProduceStreamRequest.messages:type_name -> tidewire.log.v1.Message
-	2,  // 7: tidewire.log.v1.ProduceStreamResponse.acks:type_name -> tidewire.log.v1.Ack
-	31, // 8: tidewire.log.v1.Start.time:type_name -> google.protobuf.Timestamp
-	0,  // 9: tidewire.log.v1.Record.headers:type_name -> tidewire.log.v1.Header
-	31, // 10: tidewire.log.v1.Record.time:type_name -> google.protobuf.Timestamp
-	31, // 11: tidewire.log.v1.Record.stored_time:type_name -> google.protobuf.Timestamp
-	7,  // 12: tidewire.log.v1.ConsumeRequest.start:type_name -> tidewire.log.v1.Start
-	32, // 13: tidewire.log.v1.ConsumeRequest.max_wait:type_name -> google.protobuf.Duration
-	8,  // 14: tidewire.log.v1.ConsumeResponse.records:type_name -> tidewire.log.v1.Record
-	31, // 15: tidewire.log.v1.Position.valid_time:type_name -> google.protobuf.Timestamp
-	31, // 16: tidewire.log.v1.Position.stream_create_time:type_name -> google.protobuf.Timestamp
-	7,  // 17: tidewire.log.v1.ConsumeStreamRequest.start:type_name -> tidewire.log.v1.Start
-	11, // 18: tidewire.log.v1.ConsumeStreamRequest.positions:type_name -> tidewire.log.v1.Position
-	13, // 19: tidewire.log.v1.ConsumeStreamRequest.queue_settings:type_name -> tidewire.log.v1.QueueSettings
-	14, // 20: tidewire.log.v1.ConsumeStreamRequest.answers:type_name -> tidewire.log.v1.Answer
-	32, // 21: tidewire.log.v1.ConsumeStreamRequest.positions_interval:type_name -> google.protobuf.Duration
-	32, // 22: tidewire.log.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
-	32, // 23: tidewire.log.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
-	32, // 24: tidewire.log.v1.Answer.retry:type_name -> google.protobuf.Duration
-	32, // 25: tidewire.log.v1.Answer.extend:type_name -> google.protobuf.Duration
-	8,  // 26: tidewire.log.v1.ConsumeStreamResponse.records:type_name -> tidewire.log.v1.Record
-	11, // 27: tidewire.log.v1.ConsumeStreamResponse.committed:type_name -> tidewire.log.v1.Position
-	16, // 28: tidewire.log.v1.ConsumeStreamResponse.problem:type_name -> tidewire.log.v1.Problem
-	11, // 29: tidewire.log.v1.ConsumeStreamResponse.positions:type_name -> tidewire.log.v1.Position
-	19, // 30: tidewire.log.v1.WatchNodeResponse.nodes:type_name -> tidewire.log.v1.Node
-	20, // 31: tidewire.log.v1.WatchNodeResponse.streams:type_name -> tidewire.log.v1.StreamPlace
-	21, // 32: tidewire.log.v1.StreamPlace.replicas:type_name -> tidewire.log.v1.Replica
-	31, // 33: tidewire.log.v1.Entry.time:type_name -> google.protobuf.Timestamp
-	22, // 34: tidewire.log.v1.GetValueResponse.entry:type_name -> tidewire.log.v1.Entry
-	32, // 35: tidewire.log.v1.PutValueRequest.ttl:type_name -> google.protobuf.Duration
-	22, // 36: tidewire.log.v1.GetHistoryResponse.entry:type_name -> tidewire.log.v1.Entry
-	3,  // 37: tidewire.log.v1.LogService.Produce:input_type -> tidewire.log.v1.ProduceRequest
-	5,  // 38: tidewire.log.v1.LogService.ProduceStream:input_type -> tidewire.log.v1.ProduceStreamRequest
-	9,  // 39: tidewire.log.v1.LogService.Consume:input_type -> tidewire.log.v1.ConsumeRequest
-	12, // 40: tidewire.log.v1.LogService.ConsumeStream:input_type -> tidewire.log.v1.ConsumeStreamRequest
-	17, // 41: tidewire.log.v1.LogService.WatchNode:input_type -> tidewire.log.v1.WatchNodeRequest
-	23, // 42: tidewire.log.v1.LogService.GetValue:input_type -> tidewire.log.v1.GetValueRequest
-	25, // 43: tidewire.log.v1.LogService.PutValue:input_type -> tidewire.log.v1.PutValueRequest
-	27, // 44: tidewire.log.v1.LogService.DeleteValue:input_type -> tidewire.log.v1.DeleteValueRequest
-	29, // 45: tidewire.log.v1.LogService.GetHistory:input_type -> tidewire.log.v1.GetHistoryRequest
-	4,  // 46: tidewire.log.v1.LogService.Produce:output_type -> tidewire.log.v1.ProduceResponse
-	6,  // 47: tidewire.log.v1.LogService.ProduceStream:output_type -> tidewire.log.v1.ProduceStreamResponse
-	10, // 48: tidewire.log.v1.LogService.Consume:output_type -> tidewire.log.v1.ConsumeResponse
-	15, // 49: tidewire.log.v1.LogService.ConsumeStream:output_type -> tidewire.log.v1.ConsumeStreamResponse
-	18, // 50: tidewire.log.v1.LogService.WatchNode:output_type -> tidewire.log.v1.WatchNodeResponse
-	24, // 51: tidewire.log.v1.LogService.GetValue:output_type -> tidewire.log.v1.GetValueResponse
-	26, // 52: tidewire.log.v1.LogService.PutValue:output_type -> tidewire.log.v1.PutValueResponse
-	28, // 53: tidewire.log.v1.LogService.DeleteValue:output_type -> tidewire.log.v1.DeleteValueResponse
-	30, // 54: tidewire.log.v1.LogService.GetHistory:output_type -> tidewire.log.v1.GetHistoryResponse
-	46, // [46:55] is the sub-list for method output_type
-	37, // [37:46] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	38, // 1: tidewire.log.v1.Message.time:type_name -> google.protobuf.Timestamp
+	39, // 2: tidewire.log.v1.Message.ttl:type_name -> google.protobuf.Duration
+	39, // 3: tidewire.log.v1.Message.delay:type_name -> google.protobuf.Duration
+	3,  // 4: tidewire.log.v1.Message.origin:type_name -> tidewire.log.v1.Origin
+	2,  // 5: tidewire.log.v1.Origin.source:type_name -> tidewire.log.v1.Import
+	1,  // 6: tidewire.log.v1.ProduceRequest.message:type_name -> tidewire.log.v1.Message
+	4,  // 7: tidewire.log.v1.ProduceResponse.ack:type_name -> tidewire.log.v1.Ack
+	1,  // 8: tidewire.log.v1.ProduceStreamRequest.messages:type_name -> tidewire.log.v1.Message
+	4,  // 9: tidewire.log.v1.ProduceStreamResponse.acks:type_name -> tidewire.log.v1.Ack
+	38, // 10: tidewire.log.v1.Start.time:type_name -> google.protobuf.Timestamp
+	0,  // 11: tidewire.log.v1.Record.headers:type_name -> tidewire.log.v1.Header
+	38, // 12: tidewire.log.v1.Record.time:type_name -> google.protobuf.Timestamp
+	38, // 13: tidewire.log.v1.Record.stored_time:type_name -> google.protobuf.Timestamp
+	9,  // 14: tidewire.log.v1.ConsumeRequest.start:type_name -> tidewire.log.v1.Start
+	39, // 15: tidewire.log.v1.ConsumeRequest.max_wait:type_name -> google.protobuf.Duration
+	10, // 16: tidewire.log.v1.ConsumeResponse.records:type_name -> tidewire.log.v1.Record
+	38, // 17: tidewire.log.v1.Position.valid_time:type_name -> google.protobuf.Timestamp
+	38, // 18: tidewire.log.v1.Position.stream_create_time:type_name -> google.protobuf.Timestamp
+	9,  // 19: tidewire.log.v1.ConsumeStreamRequest.start:type_name -> tidewire.log.v1.Start
+	13, // 20: tidewire.log.v1.ConsumeStreamRequest.positions:type_name -> tidewire.log.v1.Position
+	15, // 21: tidewire.log.v1.ConsumeStreamRequest.queue_settings:type_name -> tidewire.log.v1.QueueSettings
+	16, // 22: tidewire.log.v1.ConsumeStreamRequest.answers:type_name -> tidewire.log.v1.Answer
+	39, // 23: tidewire.log.v1.ConsumeStreamRequest.positions_interval:type_name -> google.protobuf.Duration
+	39, // 24: tidewire.log.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
+	39, // 25: tidewire.log.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
+	39, // 26: tidewire.log.v1.Answer.retry:type_name -> google.protobuf.Duration
+	39, // 27: tidewire.log.v1.Answer.extend:type_name -> google.protobuf.Duration
+	10, // 28: tidewire.log.v1.ConsumeStreamResponse.records:type_name -> tidewire.log.v1.Record
+	13, // 29: tidewire.log.v1.ConsumeStreamResponse.committed:type_name -> tidewire.log.v1.Position
+	18, // 30: tidewire.log.v1.ConsumeStreamResponse.problem:type_name -> tidewire.log.v1.Problem
+	13, // 31: tidewire.log.v1.ConsumeStreamResponse.positions:type_name -> tidewire.log.v1.Position
+	21, // 32: tidewire.log.v1.WatchNodeResponse.nodes:type_name -> tidewire.log.v1.Node
+	22, // 33: tidewire.log.v1.WatchNodeResponse.streams:type_name -> tidewire.log.v1.StreamPlace
+	23, // 34: tidewire.log.v1.StreamPlace.replicas:type_name -> tidewire.log.v1.Replica
+	38, // 35: tidewire.log.v1.Entry.time:type_name -> google.protobuf.Timestamp
+	24, // 36: tidewire.log.v1.GetValueResponse.entry:type_name -> tidewire.log.v1.Entry
+	39, // 37: tidewire.log.v1.PutValueRequest.ttl:type_name -> google.protobuf.Duration
+	24, // 38: tidewire.log.v1.GetHistoryResponse.entry:type_name -> tidewire.log.v1.Entry
+	2,  // 39: tidewire.log.v1.GetImportRequest.source:type_name -> tidewire.log.v1.Import
+	35, // 40: tidewire.log.v1.GetImportResponse.unfinished:type_name -> tidewire.log.v1.ImportedMessage
+	2,  // 41: tidewire.log.v1.FinishImportRequest.source:type_name -> tidewire.log.v1.Import
+	5,  // 42: tidewire.log.v1.LogService.Produce:input_type -> tidewire.log.v1.ProduceRequest
+	7,  // 43: tidewire.log.v1.LogService.ProduceStream:input_type -> tidewire.log.v1.ProduceStreamRequest
+	11, // 44: tidewire.log.v1.LogService.Consume:input_type -> tidewire.log.v1.ConsumeRequest
+	14, // 45: tidewire.log.v1.LogService.ConsumeStream:input_type -> tidewire.log.v1.ConsumeStreamRequest
+	19, // 46: tidewire.log.v1.LogService.WatchNode:input_type -> tidewire.log.v1.WatchNodeRequest
+	25, // 47: tidewire.log.v1.LogService.GetValue:input_type -> tidewire.log.v1.GetValueRequest
+	27, // 48: tidewire.log.v1.LogService.PutValue:input_type -> tidewire.log.v1.PutValueRequest
+	29, // 49: tidewire.log.v1.LogService.DeleteValue:input_type -> tidewire.log.v1.DeleteValueRequest
+	31, // 50: tidewire.log.v1.LogService.GetHistory:input_type -> tidewire.log.v1.GetHistoryRequest
+	33, // 51: tidewire.log.v1.LogService.GetImport:input_type -> tidewire.log.v1.GetImportRequest
+	36, // 52: tidewire.log.v1.LogService.FinishImport:input_type -> tidewire.log.v1.FinishImportRequest
+	6,  // 53: tidewire.log.v1.LogService.Produce:output_type -> tidewire.log.v1.ProduceResponse
+	8,  // 54: tidewire.log.v1.LogService.ProduceStream:output_type -> tidewire.log.v1.ProduceStreamResponse
+	12, // 55: tidewire.log.v1.LogService.Consume:output_type -> tidewire.log.v1.ConsumeResponse
+	17, // 56: tidewire.log.v1.LogService.ConsumeStream:output_type -> tidewire.log.v1.ConsumeStreamResponse
+	20, // 57: tidewire.log.v1.LogService.WatchNode:output_type -> tidewire.log.v1.WatchNodeResponse
+	26, // 58: tidewire.log.v1.LogService.GetValue:output_type -> tidewire.log.v1.GetValueResponse
+	28, // 59: tidewire.log.v1.LogService.PutValue:output_type -> tidewire.log.v1.PutValueResponse
+	30, // 60: tidewire.log.v1.LogService.DeleteValue:output_type -> tidewire.log.v1.DeleteValueResponse
+	32, // 61: tidewire.log.v1.LogService.GetHistory:output_type -> tidewire.log.v1.GetHistoryResponse
+	34, // 62: tidewire.log.v1.LogService.GetImport:output_type -> tidewire.log.v1.GetImportResponse
+	37, // 63: tidewire.log.v1.LogService.FinishImport:output_type -> tidewire.log.v1.FinishImportResponse
+	53, // [53:64] is the sub-list for method output_type
+	42, // [42:53] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_log_v1_log_proto_init() }
@@ -2775,27 +3293,27 @@ func file_log_v1_log_proto_init() {
 	if File_log_v1_log_proto != nil {
 		return
 	}
-	file_log_v1_log_proto_msgTypes[7].OneofWrappers = []any{
+	file_log_v1_log_proto_msgTypes[9].OneofWrappers = []any{
 		(*Start_First)(nil),
 		(*Start_Next)(nil),
 		(*Start_Offset)(nil),
 		(*Start_Time)(nil),
 		(*Start_Last)(nil),
 	}
-	file_log_v1_log_proto_msgTypes[14].OneofWrappers = []any{
+	file_log_v1_log_proto_msgTypes[16].OneofWrappers = []any{
 		(*Answer_Done)(nil),
 		(*Answer_Retry)(nil),
 		(*Answer_Reject)(nil),
 		(*Answer_Extend)(nil),
 	}
-	file_log_v1_log_proto_msgTypes[16].OneofWrappers = []any{
+	file_log_v1_log_proto_msgTypes[18].OneofWrappers = []any{
 		(*Problem_Partition)(nil),
 	}
-	file_log_v1_log_proto_msgTypes[25].OneofWrappers = []any{
+	file_log_v1_log_proto_msgTypes[27].OneofWrappers = []any{
 		(*PutValueRequest_Create)(nil),
 		(*PutValueRequest_Revision)(nil),
 	}
-	file_log_v1_log_proto_msgTypes[27].OneofWrappers = []any{
+	file_log_v1_log_proto_msgTypes[29].OneofWrappers = []any{
 		(*DeleteValueRequest_Revision)(nil),
 	}
 	type x struct{}
@@ -2804,7 +3322,7 @@ func file_log_v1_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_log_v1_log_proto_rawDesc), len(file_log_v1_log_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   31,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -28,6 +28,8 @@ const (
 	LogService_PutValue_FullMethodName      = "/tidewire.log.v1.LogService/PutValue"
 	LogService_DeleteValue_FullMethodName   = "/tidewire.log.v1.LogService/DeleteValue"
 	LogService_GetHistory_FullMethodName    = "/tidewire.log.v1.LogService/GetHistory"
+	LogService_GetImport_FullMethodName     = "/tidewire.log.v1.LogService/GetImport"
+	LogService_FinishImport_FullMethodName  = "/tidewire.log.v1.LogService/FinishImport"
 )
 
 // LogServiceClient is the client API for LogService service.
@@ -59,6 +61,12 @@ type LogServiceClient interface {
 	DeleteValue(ctx context.Context, in *DeleteValueRequest, opts ...grpc.CallOption) (*DeleteValueResponse, error)
 	// GetHistory returns the changes of a key that the bucket still has, the oldest first.
 	GetHistory(ctx context.Context, in *GetHistoryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[GetHistoryResponse], error)
+	// GetImport returns what each partition has of an import, so that a client can check its input and continue. It sees everything that was
+	// acknowledged before the call.
+	GetImport(ctx context.Context, in *GetImportRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[GetImportResponse], error)
+	// FinishImport says that all messages of an import below a sequence have their acknowledgement. The partitions then remember only that
+	// number and a digest. The call is safe to repeat.
+	FinishImport(ctx context.Context, in *FinishImportRequest, opts ...grpc.CallOption) (*FinishImportResponse, error)
 }
 
 type logServiceClient struct {
@@ -183,6 +191,35 @@ func (c *logServiceClient) GetHistory(ctx context.Context, in *GetHistoryRequest
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type LogService_GetHistoryClient = grpc.ServerStreamingClient[GetHistoryResponse]
 
+func (c *logServiceClient) GetImport(ctx context.Context, in *GetImportRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[GetImportResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &LogService_ServiceDesc.Streams[4], LogService_GetImport_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[GetImportRequest, GetImportResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type LogService_GetImportClient = grpc.ServerStreamingClient[GetImportResponse]
+
+func (c *logServiceClient) FinishImport(ctx context.Context, in *FinishImportRequest, opts ...grpc.CallOption) (*FinishImportResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FinishImportResponse)
+	err := c.cc.Invoke(ctx, LogService_FinishImport_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // LogServiceServer is the server API for LogService service.
 // All implementations must embed UnimplementedLogServiceServer
 // for forward compatibility.
@@ -212,6 +249,12 @@ type LogServiceServer interface {
 	DeleteValue(context.Context, *DeleteValueRequest) (*DeleteValueResponse, error)
 	// GetHistory returns the changes of a key that the bucket still has, the oldest first.
 	GetHistory(*GetHistoryRequest, grpc.ServerStreamingServer[GetHistoryResponse]) error
+	// GetImport returns what each partition has of an import, so that a client can check its input and continue. It sees everything that was
+	// acknowledged before the call.
+	GetImport(*GetImportRequest, grpc.ServerStreamingServer[GetImportResponse]) error
+	// FinishImport says that all messages of an import below a sequence have their acknowledgement. The partitions then remember only that
+	// number and a digest. The call is safe to repeat.
+	FinishImport(context.Context, *FinishImportRequest) (*FinishImportResponse, error)
 	mustEmbedUnimplementedLogServiceServer()
 }
 
@@ -248,6 +291,12 @@ func (UnimplementedLogServiceServer) DeleteValue(context.Context, *DeleteValueRe
 }
 func (UnimplementedLogServiceServer) GetHistory(*GetHistoryRequest, grpc.ServerStreamingServer[GetHistoryResponse]) error {
 	return status.Error(codes.Unimplemented, "method GetHistory not implemented")
+}
+func (UnimplementedLogServiceServer) GetImport(*GetImportRequest, grpc.ServerStreamingServer[GetImportResponse]) error {
+	return status.Error(codes.Unimplemented, "method GetImport not implemented")
+}
+func (UnimplementedLogServiceServer) FinishImport(context.Context, *FinishImportRequest) (*FinishImportResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FinishImport not implemented")
 }
 func (UnimplementedLogServiceServer) mustEmbedUnimplementedLogServiceServer() {}
 func (UnimplementedLogServiceServer) testEmbeddedByValue()                    {}
@@ -396,6 +445,35 @@ func _LogService_GetHistory_Handler(srv interface{}, stream grpc.ServerStream) e
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type LogService_GetHistoryServer = grpc.ServerStreamingServer[GetHistoryResponse]
 
+func _LogService_GetImport_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(GetImportRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(LogServiceServer).GetImport(m, &grpc.GenericServerStream[GetImportRequest, GetImportResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type LogService_GetImportServer = grpc.ServerStreamingServer[GetImportResponse]
+
+func _LogService_FinishImport_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FinishImportRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LogServiceServer).FinishImport(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: LogService_FinishImport_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LogServiceServer).FinishImport(ctx, req.(*FinishImportRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // LogService_ServiceDesc is the grpc.ServiceDesc for LogService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -423,6 +501,10 @@ var LogService_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "DeleteValue",
 			Handler:    _LogService_DeleteValue_Handler,
 		},
+		{
+			MethodName: "FinishImport",
+			Handler:    _LogService_FinishImport_Handler,
+		},
 	},
 	Streams: []grpc.StreamDesc{
 		{
@@ -445,6 +527,11 @@ var LogService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "GetHistory",
 			Handler:       _LogService_GetHistory_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "GetImport",
+			Handler:       _LogService_GetImport_Handler,
 			ServerStreams: true,
 		},
 	},

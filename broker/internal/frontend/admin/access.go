@@ -123,6 +123,8 @@ var actions = map[string]auth.Action{
 	"/tidewire.log.v1.LogService/PutValue":      auth.DescribeNode,
 	"/tidewire.log.v1.LogService/DeleteValue":   auth.DescribeNode,
 	"/tidewire.log.v1.LogService/GetHistory":    auth.DescribeNode,
+	"/tidewire.log.v1.LogService/GetImport":     auth.DescribeNode,
+	"/tidewire.log.v1.LogService/FinishImport":  auth.DescribeNode,
 
 	"/grpc.health.v1.Health/Check": auth.DescribeNode,
 	"/grpc.health.v1.Health/List":  auth.DescribeNode,

@@ -34,10 +34,12 @@ func (c *Call) ChargeAnswer(ctx context.Context, answer any) error {
 			return c.chargeRead(ctx, 1, len(e.Value))
 		}
 	case *logv1.ProduceResponse:
-		c.client.Note(roster.Use{Kind: roster.Publish, Stream: a.Ack.GetStream()})
+		if !a.Ack.GetSkipped() {
+			c.client.Note(roster.Use{Kind: roster.Publish, Stream: a.Ack.GetStream()})
+		}
 	case *logv1.ProduceStreamResponse:
 		for i, ack := range a.Acks {
-			if i == 0 || ack.Stream != a.Acks[i-1].Stream {
+			if !ack.Skipped && (i == 0 || ack.Stream != a.Acks[i-1].Stream) {
 				c.client.Note(roster.Use{Kind: roster.Publish, Stream: ack.Stream})
 			}
 		}

@@ -47,6 +47,7 @@ var grpcDoor = &adapter[*rpc]{
 			"they concern backups":                           "SavePartition RestoreConsumer AddCopy ListCopies ForgetCopy",
 			"they concern standby clusters":                  "SaveConsumers MirrorConsumers ReportMirrors SettleStream",
 			"it concerns the data format":                    "UpgradeCluster",
+			"they concern the progress of an import":         "GetImport FinishImport",
 			"they concern losses":                            "RecoverPartition ListLosses DismissLosses",
 			"they configure consumers, and return no record": "CreateConsumer UpdateConsumer CheckConsumerFilters PauseConsumer ResumeConsumer",
 			"they concern quotas":                            "ListQuotas SetQuota RemoveQuota",
@@ -59,6 +60,11 @@ var grpcDoor = &adapter[*rpc]{
 	do: []way[*rpc]{
 		method(publish, "Produce", func(r *rpc, c *cell) ([]string, error) {
 			return failure(r.Produce(c.ctx, &logv1.ProduceRequest{Message: messageOf(c.record)}))
+		}),
+		method(publish, "Produce origin", func(r *rpc, c *cell) ([]string, error) {
+			m := messageOf(c.record)
+			m.Origin = &logv1.Origin{Source: &logv1.Import{Name: c.site.newName("i"), Subject: m.Subject}, Tag: make([]byte, 8)}
+			return failure(r.Produce(c.ctx, &logv1.ProduceRequest{Message: m}))
 		}),
 		method(publish, "ProduceStream", func(r *rpc, c *cell) ([]string, error) {
 			call, err := r.ProduceStream(c.ctx)

@@ -35,8 +35,9 @@ var nativeDoor = &adapter[*native]{
 			removeConsumer: onlyAdmin},
 		beside: map[string]string{
 			"they concern the connection, and no stream": "HELLO WELCOME AUTH PING PONG GOAWAY RATES HEALTH",
-			"only nodes send them":                       "ERROR OK TOPOLOGY OPENED CONTINUE ACK DUPLICATES RECORDS DELIVER SETTLED SETTINGS DISTANCE BACKLOG STORED CLAIMED REMOVALS RAFT",
+			"only nodes send them":                       "ERROR OK TOPOLOGY OPENED CONTINUE ACK DUPLICATES RECORDS DELIVER SETTLED SETTINGS DISTANCE BACKLOG STORED CLAIMED REMOVALS IMPORTED RAFT",
 			"it describes, and returns no record":        "LAG PAUSED POLL",
+			"it concerns the progress of an import":      "IMPORT",
 		},
 	},
 	dial: dialNative,

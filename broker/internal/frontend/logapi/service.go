@@ -38,6 +38,7 @@ type unary interface {
 	GetValue(context.Context, *logv1.GetValueRequest) (*logv1.GetValueResponse, error)
 	PutValue(context.Context, *logv1.PutValueRequest) (*logv1.PutValueResponse, error)
 	DeleteValue(context.Context, *logv1.DeleteValueRequest) (*logv1.DeleteValueResponse, error)
+	FinishImport(context.Context, *logv1.FinishImportRequest) (*logv1.FinishImportResponse, error)
 	Drain()
 	Close()
 }
@@ -66,6 +67,11 @@ func (s *Service) GetHistory(
 	r *logv1.GetHistoryRequest, stream grpc.ServerStreamingServer[logv1.GetHistoryResponse],
 ) error {
 	return s.records.GetHistory(stream.Context(), r, stream.Send)
+}
+
+// GetImport implements logv1.LogServiceServer.
+func (s *Service) GetImport(r *logv1.GetImportRequest, stream grpc.ServerStreamingServer[logv1.GetImportResponse]) error {
+	return s.records.GetImport(stream.Context(), r, stream.Send)
 }
 
 // ConsumeStream implements logv1.LogServiceServer.

@@ -51,6 +51,7 @@ type orderedSource struct {
 	}
 	all       func(context.Context) iter.Seq2[client.Record, error]
 	committer *committer // nil: the cluster does not remember positions
+	inputs    inputCodec // with committer
 	// resume subscribes again after the subscription was closed to free its memory. It first waits until the client
 	// takes records again. unsent is the first record that the client did not get.
 	resume func(unsent client.Position) (*orderedSource, error)
@@ -197,7 +198,7 @@ func (s *Service) open(
 				wire.MaxStreamSubjects))
 	}
 	if r.Queue != "" {
-		return openQueue(ctx, c, r, f, transit)
+		return s.openQueue(ctx, c, r, f, transit)
 	}
 	if r.Consumer != "" {
 		if len(r.Positions) > 0 {
@@ -214,7 +215,12 @@ func (s *Service) open(
 		if err != nil {
 			return nil, openError(err)
 		}
-		return &orderedSource{from: consumer, all: consumer.All, committer: newCommitter(consumer, f, spawn)}, nil
+		return &orderedSource{
+			from:      consumer,
+			all:       consumer.All,
+			committer: newCommitter(consumer, f, spawn),
+			inputs:    s.inputs(),
+		}, nil
 	}
 	defaultStart := client.FromNext()
 	if len(r.Positions) > 0 {
@@ -320,6 +326,7 @@ func (s *orderedSource) forward(ctx context.Context, f *feed) (unsent client.Pos
 		out := RecordOf(&rec)
 		if s.committer != nil {
 			out.Delivery = s.committer.noteDelivery(rec)
+			out.Input = s.inputs.encode(s.committer.consumer.Input(rec))
 		}
 		confirmed := f.checks.await(ctx, partitionKey{stream: rec.StreamID(), partition: rec.Partition})
 		if confirmed {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	client "github.com/tidewire/tidewire/client/go"
@@ -23,7 +24,7 @@ import (
 )
 
 // messageOf converts a message. It does not copy keys and values: the client does.
-func messageOf(m *logv1.Message) (out client.Message, err error) {
+func messageOf(m *logv1.Message, inputs inputCodec) (out client.Message, err error) {
 	out = client.Message{Subject: m.GetSubject(), Key: m.GetKey(), Value: m.GetValue(), ID: m.GetId()}
 	if m.GetTime() != nil {
 		if err := m.Time.CheckValid(); err != nil {
@@ -39,6 +40,19 @@ func messageOf(m *logv1.Message) (out client.Message, err error) {
 		return out, err
 	}
 	out.Delay, err = durationOf("message.delay", m.GetDelay(), time.Millisecond)
+	if err != nil {
+		return out, err
+	}
+	isResult := len(m.GetInput()) > 0 || m.GetResult() > 0
+	isImported := m.GetOrigin() != nil
+	switch {
+	case isResult && isImported, (isResult || isImported) && out.ID != "":
+		return out, calls.BadField("message", "it can have only one of id, input and origin")
+	case isResult:
+		return inputs.resultOf(m, out)
+	case isImported:
+		out.Origin, err = originOf(m.Origin)
+	}
 	return out, err
 }
 
@@ -66,7 +80,10 @@ func ackOf(number uint64, a *client.Ack) *logv1.Ack {
 // publishError converts the error of a publish, and names the field of the request that caused it, if any.
 func publishError(err error) *calls.RequestError {
 	e := &calls.RequestError{Err: wireError(err)}
+	named, hasField := errors.AsType[*calls.RequestError](err)
 	switch {
+	case hasField:
+		e.In = named.In
 	case hasCode(e, wire.CodeBadName):
 		e.In = "message.subject"
 	case hasCode(e, wire.CodeTooLarge), hasCode(e, wire.CodeMalformed):
@@ -79,7 +96,7 @@ func publishError(err error) *calls.RequestError {
 
 // Produce stores one record.
 func (s *Service) Produce(ctx context.Context, r *logv1.ProduceRequest) (out *logv1.ProduceResponse, err error) {
-	m, err := messageOf(r.Message)
+	m, err := messageOf(r.Message, s.inputs())
 	if err != nil {
 		return nil, err
 	}
@@ -88,11 +105,12 @@ func (s *Service) Produce(ctx context.Context, r *logv1.ProduceRequest) (out *lo
 	ctx, leave := s.publishingOne(ctx, ticket.enter)
 	defer leave()
 	err = s.WithClient(ctx, inside.Requests, auth.Publish, func(c *client.Client) error {
-		ack, err := c.Publish(ctx, m)
+		stored, err := c.Publish(ctx, m)
+		ack, err := answerOf(0, r.Message.GetOrigin().GetSkipFinished(), &stored, err)
 		if err != nil {
 			return env.Concerning(publishError(err), wire.About{Subject: m.Subject})
 		}
-		out = &logv1.ProduceResponse{Ack: ackOf(0, &ack)}
+		out = &logv1.ProduceResponse{Ack: ack}
 		return nil
 	})
 	return out, err
@@ -174,13 +192,15 @@ type produceCall struct {
 	wake    chan struct{}   // tells the handler that something has changed
 	room    chan struct{}   // tells the reader that there is room again
 	transit *memory.Account // the records without an answer
+	inputs  inputCodec
 
 	// Only the reader uses these. After a record that will probably be denied, the reader waits for all acks before it
 	// continues. Each denied subject costs a round trip on the shared client, so many of them in flight would delay the
 	// client's other callers.
-	may          func(action auth.Action, stream string, subjects ...string) error
-	subject      string // of the last record
-	likelyDenied bool   // the last record will probably be denied
+	caller       *engine.Caller
+	subject      string      // of the last record
+	source       wire.Source // of the last record
+	likelyDenied bool        // the last record will probably be denied, or delayed because the node does not know its consumer
 
 	mu           sync.Mutex // guards the fields below
 	acks         []*logv1.Ack
@@ -230,8 +250,9 @@ func (s *Service) publish(ctx context.Context, stream Publisher, enter func(stri
 			wake:    make(chan struct{}, 1),
 			room:    make(chan struct{}, 1),
 			transit: account(ctx, &s.env.Memory.Transit),
+			inputs:  s.inputs(),
+			caller:  s.engine.As(*calls.Caller(ctx)),
 		}
-		p.may = s.engine.As(*calls.Caller(ctx)).MayUnaudited
 		go p.read(ctx, c, stream) // ends soon after the handler, which ends Recv
 		return p.sendAcks(ctx, stream, s.draining)
 	})
@@ -296,13 +317,14 @@ func (p *produceCall) publish(ctx context.Context, c *client.Client, number uint
 	if !p.reserve(ctx, size) {
 		return false
 	}
-	if m.GetSubject() != p.subject || p.likelyDenied {
-		p.subject = m.GetSubject()
-		p.likelyDenied = wire.ValidSubject(m.GetSubject()) == nil && p.may(auth.Publish, "", m.GetSubject()) != nil
-	}
-	message, err := messageOf(m)
+	message, err := messageOf(m, p.inputs)
 	if err == nil {
-		err = c.PublishAsync(ctx, message, func(ack client.Ack, err error) { p.noteResult(number, size, &ack, err) })
+		p.predictDenial(&message)
+		skipFinished := m.GetOrigin().GetSkipFinished()
+		err = c.PublishAsync(ctx, message, func(stored client.Ack, err error) {
+			ack, err := answerOf(number, skipFinished, &stored, err)
+			p.noteResult(number, size, ack, err)
+		})
 	}
 	if err != nil {
 		p.noteResult(number, size, nil, err)
@@ -311,6 +333,21 @@ func (p *produceCall) publish(ctx context.Context, c *client.Client, number uint
 		return p.awaitAnswers(ctx)
 	}
 	return true
+}
+
+// predictDenial sets likelyDenied for the next record.
+func (p *produceCall) predictDenial(m *client.Message) {
+	var source wire.Source
+	if m.Origin != nil {
+		source = m.Origin.Source
+	}
+	if m.Subject == p.subject && source == p.source && !p.likelyDenied {
+		return
+	}
+	p.subject = m.Subject
+	p.source = source
+	subjectDenied := wire.ValidSubject(m.Subject) == nil && !p.caller.Could(auth.Publish, "", m.Subject)
+	p.likelyDenied = subjectDenied || (m.Origin != nil && !p.caller.CouldName(m.Subject, source))
 }
 
 // awaitAnswers waits until all records have their answers. It returns false if ctx ends first.
@@ -373,13 +410,13 @@ func (p *produceCall) takeLocked(size int) bool {
 }
 
 // noteResult notes the result of one record.
-func (p *produceCall) noteResult(number uint64, size int, ack *client.Ack, err error) {
+func (p *produceCall) noteResult(number uint64, size int, ack *logv1.Ack, err error) {
 	p.mu.Lock()
 	p.unanswered--
 	p.bytes -= size
 	p.transit.Add(-int64(recordBytes + size))
 	if err == nil {
-		p.acks = append(p.acks, ackOf(number, ack))
+		p.acks = append(p.acks, ack)
 	} else {
 		p.failLocked(number, err)
 	}

@@ -90,6 +90,9 @@ func (s *Service) WithClient(ctx context.Context, use inside.Use, action auth.Ac
 	return err
 }
 
+// inputs returns the codec for the field input of records and messages.
+func (s *Service) inputs() inputCodec { return inputCodecOf(s.env.Identity.Cluster) }
+
 // account returns an empty account of the caller.
 func account(ctx context.Context, b *memory.Budget) *memory.Account {
 	return b.Open().For(calls.Caller(ctx).Name)

@@ -22,6 +22,7 @@ import (
 // record from the queue only if there is credit, so that no record waits here while another worker could process it.
 type worker struct {
 	queue   *client.Queue
+	inputs  inputCodec
 	transit *memory.Account // the memory of the unanswered deliveries
 	leaving bool            // the caller has closed its direction; only the handler uses it
 
@@ -35,7 +36,7 @@ type worker struct {
 const prefetchCredit = 100
 
 // openQueue joins the queue that the first request names.
-func openQueue(
+func (s *Service) openQueue(
 	ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed, transit *memory.Account,
 ) (source, error) {
 	if r.Consumer != "" {
@@ -67,7 +68,7 @@ func openQueue(
 		}
 		return nil, err
 	}
-	return &worker{queue: q, transit: transit, unanswered: make(map[uint64]client.Delivery)}, nil
+	return &worker{queue: q, inputs: s.inputs(), transit: transit, unanswered: make(map[uint64]client.Delivery)}, nil
 }
 
 // settingOptions returns an option for each field that is set. The queue keeps its other settings.
@@ -106,6 +107,7 @@ func (w *worker) read(ctx context.Context, f *feed) {
 			continue
 		}
 		rec := RecordOf(&d.Record)
+		rec.Input = w.inputs.encode(d.Input())
 		// The delivery is kept until its answer, which does not need the value.
 		d.Value = nil
 		d.Record = d.Clone() // without the memory that the record shares with others

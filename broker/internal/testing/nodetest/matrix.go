@@ -161,6 +161,7 @@ func (m *Matrix) Greet(r Role) (*WireClient, wire.Code) {
 	m.T.Helper()
 	p := &WireClient{T: m.T, Conn: m.dial(r, creds.ProtocolClient)}
 	h := Hello()
+	h.MaxVersion = wire.VersionSources
 	h.Features = wire.FeatureConsumers | wire.FeatureFilteredFetch | wire.FeatureLarge
 	if r == Reader {
 		h.Mechanism = wire.MechanismToken

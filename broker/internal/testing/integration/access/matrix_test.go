@@ -41,6 +41,14 @@ func notForClients(op wire.Op) []cell {
 	}}}
 }
 
+// importIn finishes a sequence of an import.
+func importIn(stream, subject string) func(*Matrix, *WireClient) wire.Code {
+	return func(m *Matrix, p *WireClient) wire.Code {
+		source := wire.Source{Import: wire.IDOf("nightly"), Subject: subject}
+		return p.Ask(&wire.Import{Stream: m.Node.Catalog.State().Stream(stream).ID, Source: source, Finished: 1})
+	}
+}
+
 var wireMatrix = map[wire.Op][]cell{
 	wire.OpHello: {{what: "twice", always: wire.CodeState, do: func(_ *Matrix, p *WireClient) wire.Code { return p.Ask(Hello()) }}},
 	wire.OpPing: {{what: "", allowed: Clients, do: func(_ *Matrix, p *WireClient) wire.Code {
@@ -105,6 +113,11 @@ var wireMatrix = map[wire.Op][]cell{
 			return p.Outcome()
 		}},
 	},
+	wire.OpImport: {
+		{what: "", allowed: Publishers, do: importIn("orders", "orders.new")},
+		{what: "another stream", allowed: Admins, do: importIn("secret", "secret.new")},
+	},
+	wire.OpImported: notForClients(wire.OpImported),
 	wire.OpAnnounce: {{what: "", allowed: Involved, do: func(m *Matrix, p *WireClient) wire.Code {
 		if code := m.Open(p, "orders"); code != 0 {
 			return code
@@ -433,6 +446,12 @@ var grpcMatrix = map[string][]call{
 	"tidewire.log.v1.LogService/DeleteValue": keyCalls(Admins, func(store string) proto.Message {
 		return &logv1.DeleteValueRequest{Stream: store, Key: []byte("k")}
 	}),
+	"tidewire.log.v1.LogService/GetImport": importCalls(func(source *logv1.Import) proto.Message {
+		return &logv1.GetImportRequest{Source: source}
+	}),
+	"tidewire.log.v1.LogService/FinishImport": importCalls(func(source *logv1.Import) proto.Message {
+		return &logv1.FinishImportRequest{Source: source, Finished: 1, Digest: []byte("d")}
+	}),
 	"tidewire.log.v1.LogService/WatchNode": {{"", Clients, static(&logv1.WatchNodeRequest{})}},
 	"grpc.health.v1.Health/Check":          {{"", Clients, static(&healthpb.HealthCheckRequest{})}},
 	"grpc.health.v1.Health/List":           {{"", Clients, static(&healthpb.HealthListRequest{})}},
@@ -449,6 +468,14 @@ func consumerCalls(request func(name string) proto.Message) []call {
 		{"", Subscribers, func(m *Matrix) proto.Message { return request(m.Consumer("orders")) }},
 		{"of another stream", Admins, func(m *Matrix) proto.Message { return request(m.Consumer("secret")) }},
 		{"that does not exist", Clients, func(*Matrix) proto.Message { return request("none") }},
+	}
+}
+
+// importCalls are the rows of a method that concerns an import.
+func importCalls(request func(*logv1.Import) proto.Message) []call {
+	return []call{
+		{"", Publishers, static(request(&logv1.Import{Name: "nightly", Subject: "orders.new"}))},
+		{"in another stream", Admins, static(request(&logv1.Import{Name: "nightly", Subject: "secret.new"}))},
 	}
 }
 
