@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
+	"github.com/tidewire/tidewire/internal/catalog/filterindex"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -47,6 +48,8 @@ type State struct {
 	living []*Stream           // the same streams, sorted by name
 	loads  map[uint64]nodeLoad // what each node shall hold of Streams
 
+	bySubject filterindex.Index // the names of byName, by Stream.AllSubjects
+
 	maxFormat int // CatalogConfig.MaxFormat of this node; it must not affect the result of a command
 }
 
@@ -78,21 +81,72 @@ func (s *State) StreamOf(subject string) *Stream {
 // Living returns the streams that are not deleted, sorted by name. The caller must not change the slice.
 func (s *State) Living() []*Stream { return s.living }
 
+// Reached returns the streams of Living in which one of the filters can match a record. It does not visit the others.
+func (s *State) Reached(filters []string) (streams []*Stream) {
+	for _, name := range s.bySubject.Overlapping(filters) {
+		streams = append(streams, s.byName[name])
+	}
+	return streams
+}
+
+// ChangedStreams returns the streams of Living that are new or have changed since an earlier state.
+func (s *State) ChangedStreams(earlier *State) (changed []*Stream) {
+	if s.MapVersion == earlier.MapVersion {
+		return nil
+	}
+	// Most changes concern one stream, so the equal ends of the lists are nearly all of them.
+	now := s.living
+	before := earlier.living
+	for len(now) > 0 && len(before) > 0 && now[0] == before[0] {
+		now = now[1:]
+		before = before[1:]
+	}
+	for len(now) > 0 && len(before) > 0 && now[len(now)-1] == before[len(before)-1] {
+		now = now[:len(now)-1]
+		before = before[:len(before)-1]
+	}
+	for _, st := range now {
+		if earlier.byName[st.Name] != st {
+			changed = append(changed, st)
+		}
+	}
+	return changed
+}
+
 // index rebuilds the fields that are derived from others.
 func (s *State) index() {
 	s.byName = make(map[string]*Stream, len(s.Streams))
 	s.loads = make(map[uint64]nodeLoad)
+	s.bySubject = filterindex.Index{}
 	for _, st := range s.Streams {
 		st.fillServers()
 		addStream(s.loads, st, 1)
 		if st.Deleted == 0 {
 			s.byName[st.Name] = st
+			s.bySubject = s.bySubject.Replace(st.Name, nil, st.AllSubjects())
 		}
 	}
 	for id := range s.Nodes { // an old snapshot lacks LastNode
 		s.LastNode = max(s.LastNode, id)
 	}
 	s.living = slices.SortedFunc(maps.Values(s.byName), func(a, b *Stream) int { return cmp.Compare(a.Name, b.Name) })
+}
+
+// setLiving makes st the living stream called name, in a state that is not published and has its own byName. A nil st
+// removes that stream.
+func (s *State) setLiving(name string, st *Stream) {
+	var before, after []string
+	if old := s.byName[name]; old != nil {
+		before = old.AllSubjects()
+	}
+	if st == nil {
+		delete(s.byName, name)
+	} else {
+		s.byName[name] = st
+		after = st.AllSubjects()
+	}
+	s.living = s.replaceLiving(name, st)
+	s.bySubject = s.bySubject.Replace(name, before, after)
 }
 
 // replaceLiving returns a copy of living with st in place of the stream called name. A nil st removes that stream.
@@ -136,19 +190,16 @@ func (s *State) with(gone *Stream, put ...*Stream) *State {
 		addStream(next.loads, st, 1)
 		next.Streams[st.ID] = st
 		if st.Deleted == 0 {
-			next.byName[st.Name] = st
-			next.living = next.replaceLiving(st.Name, st)
+			next.setLiving(st.Name, st)
 		} else if cur := next.byName[st.Name]; cur != nil && cur.ID == st.ID {
-			delete(next.byName, st.Name)
-			next.living = next.replaceLiving(st.Name, nil)
+			next.setLiving(st.Name, nil)
 		}
 	}
 	if gone != nil {
 		addStream(next.loads, s.Streams[gone.ID], -1)
 		delete(next.Streams, gone.ID)
 		if cur := next.byName[gone.Name]; cur != nil && cur.ID == gone.ID {
-			delete(next.byName, gone.Name)
-			next.living = next.replaceLiving(gone.Name, nil)
+			next.setLiving(gone.Name, nil)
 		}
 	}
 	return &next

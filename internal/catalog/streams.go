@@ -431,7 +431,7 @@ func (s *State) checkFree(name string, subjects []string, id uint64) (*Stream, e
 	if old := s.byName[name]; old != nil && old.ID != id {
 		return old, &StreamError{Stream: name, Detail: "already exists", reason: ErrStreamExists}
 	}
-	for _, other := range s.Living() { // sorted, so that every node returns the same error
+	for _, other := range s.Reached(subjects) { // sorted, so that every node returns the same error
 		if other.ID == id {
 			continue
 		}

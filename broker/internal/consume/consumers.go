@@ -40,6 +40,7 @@ type Consumers struct {
 
 	catalogChanged  chan struct{}                // wakes FollowCatalog
 	lastChanges     atomic.Pointer[tableChanges] // the cache of changedNames
+	unsettled       sync.Map                     // the partitions with names that are due, which each change of the catalog may help
 	lastUses        lastUses
 	owners          owners                    // of consumer groups
 	pumpSlots       chan struct{}             // a semaphore that limits how many queues read at once

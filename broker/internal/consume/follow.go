@@ -19,6 +19,7 @@ import (
 type catalogSync struct {
 	seen             catalogView     // the version of the catalog for which due is complete
 	due              map[string]bool // the names that may need a step
+	names            int             // how many names the last check of all names has visited
 	running          bool            // a goroutine runs follow
 	done             chan struct{}   // closed when due has shrunk, or running has ended; nil: nobody waits
 	catalogConfirmed bool            // this node's catalog has been current at some time since the election
@@ -41,21 +42,70 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// FollowCatalog applies changes of the catalog to the partitions that this node leads, until the node stops.
+// followAllAfter is how long after a change of the catalog the node visits the partitions that it did not seem to
+// concern. They may have dormant progress of a deleted consumer, and they keep an old table of consumers in memory.
+const followAllAfter = time.Second
+
+// FollowCatalog applies changes of the catalog to the partitions that this node leads, until the node stops. It visits
+// the partitions that a change concerns at once, and all partitions once for all changes within followAllAfter.
 func (cs *Consumers) FollowCatalog() {
+	before := cs.Catalog.State()
+	all := time.After(0)
 	for {
 		select {
 		case <-cs.catalogChanged:
+			now := cs.Catalog.State()
+			for p := range cs.LedIn(cs.streamsConcerned(before, now)...) {
+				p.checkCatalog()
+			}
+			for _, p := range cs.takeUnsettled() {
+				p.checkCatalog()
+			}
+			before = now
+			if all == nil {
+				all = time.After(followAllAfter)
+			}
+		case <-all:
+			all = nil
+			for _, part := range cs.replicas.Partitions.All() {
+				Of(part).checkCatalog()
+			}
 		case <-cs.Ctx.Done():
 			return
 		}
-		for _, part := range cs.replicas.Partitions.All() {
-			p := Of(part)
-			p.mu.Lock()
-			p.followLocked()
-			p.mu.Unlock()
+	}
+}
+
+// streamsConcerned returns the IDs of the streams that have changed between two states, or whose consumers have.
+func (cs *Consumers) streamsConcerned(before, now *catalog.State) (ids []uint64) {
+	var filters []string
+	if before.Consumers != now.Consumers {
+		for _, name := range cs.changedNames(before.Consumers, now.Consumers) {
+			for _, c := range slices.Concat(before.Consumers.Named(name), now.Consumers.Named(name)) {
+				filters = append(filters, c.Config.Filters...)
+			}
 		}
 	}
+	slices.Sort(filters)
+	for _, st := range append(now.ChangedStreams(before), now.Reached(slices.Compact(filters))...) {
+		ids = append(ids, st.ID)
+	}
+	return ids
+}
+
+// takeUnsettled empties Consumers.unsettled, and returns what it had.
+func (cs *Consumers) takeUnsettled() (all []*Partition) {
+	for p := range cs.unsettled.Range {
+		cs.unsettled.Delete(p)
+		all = append(all, p.(*Partition))
+	}
+	return all
+}
+
+func (p *Partition) checkCatalog() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.followLocked()
 }
 
 // followLocked checks what has changed in the catalog, and starts follow if there are steps to take.
@@ -69,6 +119,10 @@ func (p *Partition) followLocked() {
 		cat.running = p.node.Requests.Go(p.follow)
 	}
 }
+
+// fewNames is the number of consumers up to which a partition checks them all after a change. That is cheaper than to
+// compare two tables, if the partition has not looked at the catalog for many changes.
+const fewNames = 32
 
 // scanLocked brings catalogSync.due up to date.
 func (p *Partition) scanLocked() {
@@ -91,19 +145,19 @@ func (p *Partition) scanLocked() {
 	case now.table == nil: // this node does not follow the catalog for the partition at present
 		cat.due = nil
 		cat.wake()
-	case before.table != nil && before.stream == now.stream: // only consumers have changed
+	case before.table != nil && before.stream == now.stream && cat.names > fewNames: // only consumers have changed
 		for _, name := range p.node.changedNames(before.table, now.table) {
 			p.markIfDueLocked(name)
 		}
-	default: // the first scan, or the stream has changed: check all names
-		st := now.stream.ForConsumers()
-		for c := range now.table.All {
-			if c.Reads(st) {
-				p.markIfDueLocked(c.Name)
-			}
+	default: // check all names
+		readers := now.table.Readers(now.stream.ForConsumers())
+		cat.names = len(readers)
+		for _, c := range readers {
+			p.markIfDueLocked(c.Name)
 		}
 		// A consumer that was removed, or no longer reads the stream, is found only by its stored progress.
 		for name := range p.state.Names() {
+			cat.names++
 			p.markIfDueLocked(name)
 		}
 	}
@@ -146,6 +200,7 @@ func (p *Partition) stepsLocked() (steps []*step) {
 		case actionAwaitCatalog, actionImport:
 			// The partition cannot act before the catalog changes. The name stays due, and Strays reports it.
 			signal(p.node.Strays)
+			p.node.unsettled.Store(p, nil)
 		default:
 			steps = append(steps, &s)
 		}

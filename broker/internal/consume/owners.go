@@ -5,7 +5,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -57,11 +56,9 @@ func (o *owners) of(g *group) *Member {
 	if k == nil || k.basis != basis {
 		k = &assignment{basis: basis, by: make(map[replica.Key]string)}
 		var parts []wire.PartitionRef
-		for _, st := range state.Living() {
-			if slices.ContainsFunc(g.consumer.Config.Filters, func(f string) bool { return env.Overlaps(st, f) }) {
-				for i := range st.Partitions {
-					parts = append(parts, wire.PartitionRef{Stream: st.ID, Partition: uint32(i)})
-				}
+		for _, st := range state.Reached(g.consumer.Config.Filters) {
+			for i := range st.Partitions {
+				parts = append(parts, wire.PartitionRef{Stream: st.ID, Partition: uint32(i)})
 			}
 		}
 		for i, owner := range consumers.Owners(names, parts) {

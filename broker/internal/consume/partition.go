@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"iter"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -207,6 +208,24 @@ func (cs *Consumers) Led(yield func(*Partition) bool) {
 	for _, p := range cs.replicas.Partitions.All() {
 		if !p.Gone.Load() && p.Raft.IsLeader() && !yield(Of(p)) {
 			return
+		}
+	}
+}
+
+// LedIn yields the partitions of some streams that this node leads.
+func (cs *Consumers) LedIn(streams ...uint64) iter.Seq[*Partition] {
+	return func(yield func(*Partition) bool) {
+		state := cs.Catalog.State()
+		here := cs.replicas.Partitions.All()
+		for _, id := range streams {
+			st := state.Streams[id]
+			for n := 0; st != nil && n < len(st.Partitions); n++ {
+				p := here[replica.Key{Stream: id, Number: uint32(n)}]
+				leads := p != nil && !p.Gone.Load() && p.Raft.IsLeader()
+				if leads && !yield(Of(p)) {
+					return
+				}
+			}
 		}
 	}
 }

@@ -185,18 +185,12 @@ func collide(named []*Consumer, st Stream) bool {
 
 // Admits returns an error if two consumers with one name would read a stream.
 func (t *Table) Admits(st Stream) error {
-	var names []string
-	for _, s := range t.shards {
-		for name, named := range s.content() {
-			if len(named) > 1 && collide(named, st) {
-				names = append(names, name)
-			}
+	for _, c := range t.Readers(st) {
+		if collide(t.Named(c.Name), st) {
+			return ErrCapture(c.Name, st.Name)
 		}
 	}
-	if len(names) == 0 {
-		return nil
-	}
-	return ErrCapture(slices.Min(names), st.Name)
+	return nil
 }
 
 // ErrCapture returns the error for a stream with subjects of two consumers that have the same name.

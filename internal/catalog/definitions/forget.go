@@ -1,6 +1,7 @@
 package definitions
 
 import (
+	"iter"
 	"maps"
 	"slices"
 )
@@ -8,7 +9,7 @@ import (
 // withoutStored returns the table without the moves and imports that are no longer needed. upTo has, by stream, the
 // number of the last change that all its partitions have stored.
 func (t *Table) withoutStored(upTo map[uint64]uint64) *Table {
-	next := t.rewritten(func(c *Consumer) (changed bool) {
+	next := t.rewritten(t.All, func(c *Consumer) (changed bool) {
 		var moves []Move
 		for _, m := range c.Moves {
 			streams := len(m.Offsets)
@@ -35,7 +36,8 @@ func (t *Table) withoutStored(upTo map[uint64]uint64) *Table {
 
 // Purged returns the table without any mention of a stream, whose ID a restored stream may get.
 func (t *Table) Purged(stream uint64) *Table {
-	next := t.withoutStored(map[uint64]uint64{stream: t.Last}).rewritten(func(c *Consumer) bool {
+	next := t.withoutStored(map[uint64]uint64{stream: t.Last})
+	next = next.rewritten(next.All, func(c *Consumer) bool {
 		before := len(c.Without) + len(c.Awaits)
 		isStream := func(id uint64) bool { return id == stream }
 		c.Without = slices.DeleteFunc(slices.Clone(c.Without), isStream)
@@ -49,12 +51,12 @@ func (t *Table) Purged(stream uint64) *Table {
 	return next
 }
 
-// rewritten calls change with a copy of each consumer. It returns a table in which the copies for which change returns
-// true replace their originals. Their revisions stay.
-func (t *Table) rewritten(change func(*Consumer) bool) *Table {
+// rewritten calls change with a copy of each of some consumers. It returns a table in which the copies for which change
+// returns true replace their originals. Their revisions stay.
+func (t *Table) rewritten(some iter.Seq[*Consumer], change func(*Consumer) bool) *Table {
 	next := new(*t)
 	var c Consumer
-	for old := range t.All {
+	for old := range some {
 		c = *old
 		if change(&c) {
 			named := slices.Clone(next.Named(c.Name))

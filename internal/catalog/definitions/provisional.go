@@ -19,8 +19,8 @@ const MaxProvisional = 256
 // does not read st. Otherwise it becomes an ordinary consumer. If st is restored from a backup, it may still yield to a
 // consumer that the backup brings.
 func (t *Table) Settle(st Stream, fromBackup bool) *Table {
-	settled := t.rewritten(func(c *Consumer) bool {
-		if !c.Provisional || !c.Reads(st) {
+	settled := t.rewritten(slices.Values(t.Readers(st)), func(c *Consumer) bool {
+		if !c.Provisional {
 			return false
 		}
 		precedes := func(other *Consumer) bool {

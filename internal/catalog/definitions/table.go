@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/catalog/filterindex"
 )
 
 // Table has all consumers of a cluster. Names are not unique: several consumers may have the same name, as long as
@@ -20,6 +22,8 @@ type Table struct {
 	shards [256]*shard
 	count  int // of the consumers
 	bytes  int // their estimated size in a snapshot; see sizeOf
+
+	byFilter filterindex.Index // the names, by the filters of their consumers
 }
 
 // shard has consumers by name, each list in the order of their IDs.
@@ -102,6 +106,20 @@ func (t *Table) Reading(name string, st Stream) *Consumer {
 	return t.find(name, func(c *Consumer) bool { return c.Reads(st) })
 }
 
+// Readers returns the consumers that read a stream, in the order of their names. It does not visit the others.
+func (t *Table) Readers(st Stream) []*Consumer {
+	names := t.byFilter.Overlapping(st.Subjects)
+	readers := make([]*Consumer, 0, len(names))
+	for _, name := range names {
+		for _, c := range t.Named(name) {
+			if c.Reads(st) {
+				readers = append(readers, c)
+			}
+		}
+	}
+	return readers
+}
+
 func (t *Table) find(name string, is func(*Consumer) bool) *Consumer {
 	for _, c := range t.Named(name) {
 		if is(c) {
@@ -166,10 +184,18 @@ func (t *Table) put(base *Table, name string, named []*Consumer) {
 	s := *t.shards[i]
 	t.count += len(named) - len(s[name])
 	t.bytes += sizeOf(named) - sizeOf(s[name])
+	t.byFilter = t.byFilter.Replace(name, filtersOf(s[name]), filtersOf(named))
 	s[name] = named
 	if len(named) == 0 {
 		delete(s, name)
 	}
+}
+
+func filtersOf(named []*Consumer) (filters []string) {
+	for _, c := range named {
+		filters = append(filters, c.Config.Filters...)
+	}
+	return filters
 }
 
 // sizeOf estimates the size of consumers in a snapshot. It decides whether a change exceeds MaxBytes, and all nodes

@@ -102,7 +102,11 @@ func (d *Definer) propose(ctx context.Context, c *change) error {
 
 // streamsOf returns the streams that any of the consumers reads.
 func streamsOf(state *catalog.State, all ...*definitions.Consumer) (streams []*catalog.Stream) {
-	for _, st := range state.Living() {
+	var filters []string
+	for _, c := range all {
+		filters = append(filters, c.Config.Filters...)
+	}
+	for _, st := range state.Reached(filters) {
 		if slices.ContainsFunc(all, func(c *definitions.Consumer) bool { return c.Reads(st.ForConsumers()) }) {
 			streams = append(streams, st)
 		}

@@ -51,11 +51,10 @@ func (d *Definer) MayCapture(ctx context.Context, st *catalog.Stream, added []st
 	state := d.Catalog.State()
 	arriving := make(map[string]bool) // the consumers that would begin to read the stream
 	kafkaHasName := false
-	for c := range state.Consumers.All {
+	for _, c := range state.Consumers.Readers(definitions.Stream{ID: st.ID, Subjects: added}) {
 		// A consumer that has never had a stream leaves this one to another consumer with its name.
 		yieldsToNamesake := c.Provisional && consumerReading(state, c.Name, st) != nil
-		wouldRead := c.Reads(definitions.Stream{ID: st.ID, Subjects: added})
-		if wouldRead && !c.Reads(st.ForConsumers()) && !yieldsToNamesake {
+		if !c.Reads(st.ForConsumers()) && !yieldsToNamesake {
 			arriving[c.Name] = true
 			kafkaHasName = kafkaHasName || state.KafkaGroups[c.Name] != nil
 		}

@@ -104,9 +104,11 @@ func (x *declaration) stillWithout() (ids []uint64) {
 
 // hasLocalMember reports whether the consumer has a member in a partition that this node leads.
 func (d *Definer) hasLocalMember(c *definitions.Consumer) bool {
-	for p := range d.consumers.Led {
-		if v := p.View(c.Name); v != nil && v.Live && c.Owns(v.Definition) {
-			return true
+	for _, st := range streamsOf(d.Catalog.State(), c) {
+		for p := range d.consumers.LedIn(st.ID) {
+			if v := p.View(c.Name); v != nil && v.Live && c.Owns(v.Definition) {
+				return true
+			}
 		}
 	}
 	return false

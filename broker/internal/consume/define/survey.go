@@ -67,10 +67,9 @@ func (d *Definer) answer(ctx context.Context, q question) (out answer, err error
 		return out, err
 	}
 	out.Members = make(map[string]member)
-	for p := range d.consumers.Led {
+	for p := range d.consumers.LedIn(q.Streams...) {
 		r := report{Stream: p.Replica().Stream().ID, Number: p.Replica().Number}
-		_, asked := slices.BinarySearch(q.Streams, r.Stream)
-		if asked && d.fill(ctx, p, &q, &r, out.Members) {
+		if d.fill(ctx, p, &q, &r, out.Members) {
 			out.Partitions = append(out.Partitions, r)
 		}
 	}

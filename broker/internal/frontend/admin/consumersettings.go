@@ -211,9 +211,7 @@ func (s *Server) streamsFor(ctx context.Context, q *wire.Consume) ([]*catalog.St
 	if err := s.engine.ConfirmCatalog(ctx); err != nil {
 		return nil, err
 	}
-	streams := slices.DeleteFunc(slices.Clone(s.state().Living()), func(st *catalog.Stream) bool {
-		return !scope.Reaches(wants.Reads, st)
-	})
+	streams := s.state().Reached(wants.Reads)
 	if len(streams) == 0 {
 		return nil, &wire.Error{
 			Code: wire.CodeUnknownStream,
