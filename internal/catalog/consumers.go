@@ -14,6 +14,9 @@ func (c *Catalog) ChangeConsumers(ctx context.Context, change *definitions.Chang
 	return err
 }
 
+// DerivesConsumers reports whether partitions may store nothing for a consumer that has not moved there.
+func (s *State) DerivesConsumers() bool { return s.Format == NewestFormat }
+
 // ForConsumers returns what the definitions of consumers need to know of the stream.
 func (s *Stream) ForConsumers() definitions.Stream {
 	return definitions.Stream{ID: s.ID, Name: s.Name, Subjects: s.AllSubjects()}
@@ -31,7 +34,8 @@ func changeConsumers(s *State, cmd *command) (*State, result) {
 				}
 			}
 		},
-		Complete: s.completeStreams,
+		Complete:      s.completeStreams,
+		NotesArrivals: s.DerivesConsumers(),
 	})
 	if err != nil {
 		return s, result{err: err}
@@ -63,15 +67,22 @@ func (s *State) releaseConsumers(st *Stream) {
 	})
 }
 
-// fitConsumers updates the consumers after st was created, changed or purged. It returns an error if two consumers with
-// the same name would then read st. s must not be published yet.
-func (s *State) fitConsumers(st *Stream) error {
+// fitConsumers updates the consumers after st was created, changed or purged. old is nil if it is new. fitConsumers
+// returns an error if two consumers with the same name would then read st. s must not be published yet.
+func (s *State) fitConsumers(old, st *Stream) error {
 	switch {
 	case s.Consumers == nil:
 	case s.Streams[st.ID] == nil:
 		s.Consumers = s.Consumers.Purged(st.ID)
 	case st.Deleted == 0:
 		s.Consumers = s.Consumers.Settle(st.ForConsumers(), st.HoldsCopies())
+		if old != nil && s.DerivesConsumers() {
+			before := old.ForConsumers()
+			if old.Standby() && !st.Standby() { // its consumers were those of its source
+				before.Subjects = nil
+			}
+			s.Consumers = s.Consumers.Arrive(before, st.ForConsumers())
+		}
 		return s.Consumers.Admits(st.ForConsumers())
 	}
 	return nil

@@ -342,7 +342,7 @@ func step(s *State, cmd *command) (*State, result) {
 	if err != nil {
 		return s, result{stream: st, err: err}
 	}
-	if err := next.fitConsumers(st); err != nil {
+	if err := next.fitConsumers(s.Streams[st.ID], st); err != nil {
 		return s, result{err: err}
 	}
 	next.remember(cmd, st)

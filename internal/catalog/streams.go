@@ -166,14 +166,23 @@ type StreamSpec struct {
 	RateLimit   uint64           `json:",omitempty"`
 }
 
+// subjects returns Subjects, or its default.
+func (s *StreamSpec) subjects() []string {
+	if len(s.Subjects) == 0 {
+		return []string{s.Name, s.Name + ".>"}
+	}
+	return s.Subjects
+}
+
+// AllSubjects returns the result of Stream.AllSubjects for the new stream.
+func (s *StreamSpec) AllSubjects() []string { return slices.Concat(s.subjects(), s.Former) }
+
 // validate fills in defaults and refuses values that are invalid in every catalog.
 func (s *StreamSpec) validate() error {
 	if err := wire.ValidStreamName(s.Name); err != nil {
 		return err
 	}
-	if len(s.Subjects) == 0 {
-		s.Subjects = []string{s.Name, s.Name + ".>"}
-	}
+	s.Subjects = s.subjects()
 	if err := validSubjects(s.Name, s.Subjects); err != nil {
 		return err
 	}

@@ -59,6 +59,8 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 			}
 		case opBind:
 			s.bind(&d, placed)
+		case opStart:
+			s.addStart(&d)
 		case opFence:
 			s.fence = d.number()
 		case opMark:

@@ -60,7 +60,7 @@ func (s *State) bind(d *decoder, placed func(c, before *Consumer)) {
 	}
 	c = s.byName[b.Name]
 	if c == nil {
-		c = &Consumer{Name: b.Name, Floor: b.Offset, Binding: b.Binding}
+		c = &Consumer{Name: b.Name, Config: b.Config, Floor: b.Offset, Binding: b.Binding}
 		s.add(c)
 		placed(c, nil)
 	}

@@ -37,6 +37,7 @@
 //	 13 since     | Name string | Since, Unix ms      sets where it starts in partitions that still lack it
 //	 14 bind      | Offset | Until | Fresh bool | Name string | Config | Binding     follows the catalog; 1 and 12 then do nothing
 //	 15 fence     | Revision                          no leader may serve with an older revision of the stream
+//	 16 start     | Change | Offset | unused Changes   sets where consumers without state begin; see State.Start
 //
 //	Config   Kind u8 | Filters | AckWait ms | MaxDeliveries | Backoff ms… | DeadLetter string | Expire ms
 //	Binding  Definition | Revision | Dormant bool
@@ -65,4 +66,5 @@
 //	6        a consumer has Since                       Since
 //	7        a consumer has or had a Binding            Binding                              how many IDs such consumers got
 //	8        there is a fence                                                                its Revision
+//	9        there is a start                                                                the starts: Change, Offset
 package consumers

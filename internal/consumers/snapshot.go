@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// Snapshot returns the encoded state, or nothing if there never was a consumer or a fence.
+// Snapshot returns the encoded state, or nothing if there never was a consumer, a fence or a start.
 func (s *State) Snapshot() []byte {
-	if s.last == 0 && s.fence == 0 {
+	if s.empty() {
 		return nil
 	}
 	v := s.version()
@@ -62,11 +62,19 @@ func (s *State) Snapshot() []byte {
 	if v >= fenceVersion {
 		b = binary.AppendUvarint(b, s.fence)
 	}
+	if v >= startsVersion {
+		b = appendStarts(b, s.starts)
+	}
 	return b
 }
 
+func (s *State) empty() bool { return s.last == 0 && s.fence == 0 && len(s.starts) == 0 }
+
 // version returns the lowest version of a snapshot that can hold the state.
 func (s *State) version() byte {
+	if len(s.starts) > 0 {
+		return startsVersion
+	}
 	if s.fence > 0 {
 		return fenceVersion
 	}
@@ -101,8 +109,8 @@ func (s *State) Restore(data []byte) error {
 	}
 	d := decoder{b: data}
 	v := d.byte()
-	if v < version || v > fenceVersion {
-		d.fail("a state of version %d, this binary reads up to %d", v, fenceVersion)
+	if v < version || v > startsVersion {
+		d.fail("a state of version %d, this binary reads up to %d", v, startsVersion)
 	}
 	next := State{last: d.number()}
 	before := uint64(0)
@@ -148,8 +156,10 @@ func (s *State) Restore(data []byte) error {
 	if v >= fenceVersion {
 		next.fence = d.number()
 	}
-	empty := next.last == 0 && next.fence == 0 // its snapshot has no bytes
-	tooLong := empty || len(d.b) > 0
+	if v >= startsVersion {
+		next.starts = d.starts()
+	}
+	tooLong := next.empty() || len(d.b) > 0 // the snapshot of an empty state has no bytes
 	if d.err == nil && tooLong {
 		d.fail("bytes after the last consumer")
 	}

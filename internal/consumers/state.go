@@ -25,6 +25,8 @@ const (
 	bindingVersion = 7
 	// fenceVersion is the version of a snapshot with a fence.
 	fenceVersion = 8
+	// startsVersion is the version of a snapshot with starts.
+	startsVersion = 9
 
 	// The codes of the commands; see the package comment.
 	opConfigure = 1
@@ -42,13 +44,15 @@ const (
 	opSince     = 13
 	opBind      = 14
 	opFence     = 15
+	opStart     = 16
 )
 
 // State is the replicated state of the consumers of a partition. Only Apply, Skip and Restore change it.
 type State struct {
-	last   uint64 // the last ID that was given out
-	bound  uint64 // how many IDs were given to consumers with a Binding
-	fence  uint64 // see Fence
+	last   uint64  // the last ID that was given out
+	bound  uint64  // how many IDs were given to consumers with a Binding
+	fence  uint64  // see Fence
+	starts []start // ascending; see Start
 	byID   map[uint64]*Consumer
 	byName map[string]*Consumer
 }

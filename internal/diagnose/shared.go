@@ -31,6 +31,7 @@ func (s *Snapshot) examineShared(found *Findings) {
 			"The cluster does not use data format %d, so the features and fixes that need it are off.",
 			catalog.NewestFormat).
 			because("It begins the format by itself when that is possible. For now, %s.", s.FormatWaits).
+			because("Until then, stopped consumers take memory in each partition, without a limit.").
 			do("See the versions of the nodes, and whether a rollback is possible:", "cluster", "status")
 	}
 }

@@ -125,6 +125,7 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 	} else if r.Routine {
 		lagBudget = routineBytes
 	}
+	var unmoved unmovedStates
 	for _, p := range cs.replicas.Partitions.All() {
 		leads := !p.Gone.Load() && p.Raft.IsLeader()
 		unconcerned := r.Change != nil && !concerns(r.Change, p)
@@ -157,8 +158,20 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		if r.Watched {
 			Of(p).sampleMatch(states, &sampleBudget)
 		}
-		all = append(append(all, states...), idle...)
+		now := time.Now()
+		for s := range eachConsumer(states) {
+			if s.unmoved() {
+				Of(p).addUnmovedIdle(s, now)
+			}
+			if s.unmoved() && r.Name == "" {
+				unmoved.add(s)
+			} else {
+				all = append(all, *s)
+			}
+		}
+		all = append(all, idle...)
 	}
+	all = append(all, unmoved.states...)
 	if c := r.Change; c != nil && movesAll(c) {
 		cs.NoteMoved(c.Name, c.Streams)
 	}

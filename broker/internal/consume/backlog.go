@@ -23,6 +23,7 @@ func (cs *Consumers) WatchBacklogs() {
 	for {
 		cs.findIdle(time.Now())
 		cs.CountBacklogs()
+		cs.countStored()
 		select {
 		case <-tick.C:
 		case <-cs.Ctx.Done():
@@ -47,11 +48,10 @@ func (cs *Consumers) CountBacklogs() {
 		if st := catalog.Stream(p.Stream().Name); st == nil || st.ID != at.Stream {
 			continue // deleted: a new stream can have its name, and a duplicate series fails the scrape
 		}
-		states := Of(p).watchedStates()
+		states, _ := Of(p).splitStates(0, nil)
 		const coversAll = true
 		Of(p).CountLag(states, coversAll, &budget, &budget)
-		for i := range states {
-			s := &states[i]
+		for s := range eachConsumer(states) {
 			k := key{p.Stream().Name, s.Name}
 			if found[k] == nil {
 				found[k] = &telemetry.Backlog{Stream: k.stream, Consumer: k.consumer}
@@ -105,5 +105,5 @@ func largestLags(all []telemetry.PartitionLag, n int) []telemetry.PartitionLag {
 func (p *Partition) everUsed() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.state.Used()
+	return p.state.Used() || len(p.derivableLocked()) > 0
 }

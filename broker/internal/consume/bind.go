@@ -43,6 +43,7 @@ type step struct {
 	reads           bool                  // the consumer reads this stream; otherwise its progress is dormant
 	owns            bool                  // the stored progress is its own, not that of a Kafka group or of another consumer
 	fresh           bool                  // it starts without the stored progress, if there is any
+	unmoved         bool                  // there is no stored progress, and floor is derived
 	appliedRevision uint64                // the partition has applied the consumer's moves up to this revision
 
 	// The filters and the progress that the partition has stored.
@@ -50,6 +51,7 @@ type step struct {
 	floor, end uint64
 
 	// resolve sets these.
+	revision uint64 // the step applies the consumer's moves up to this revision; 0: all
 	newFloor uint64 // the floor after the step; valid with fresh or seeks
 	seeks    bool   // a move changes the floor
 	repeats  bool   // processed records after newFloor are redelivered
@@ -68,7 +70,11 @@ func (p *Partition) planStepLocked(name string) step {
 	s := step{action: actionBind, name: name, definition: table.Reading(name, st.ForConsumers()), fresh: stored == nil}
 	s.reads = s.definition != nil
 	switch {
-	case stored == nil && s.reads: // the consumer is new in this partition
+	case stored == nil && s.reads && p.catalogSync.wanted[name] == 0 && p.isUnmovedLocked(s.definition):
+		return step{}
+	case stored == nil && s.reads: // the consumer is new in this partition, or begins to move
+		s.unmoved = true
+		s.floor = p.unmovedFloorLocked(s.definition)
 		return s
 	case stored == nil, ofNATS(st, stored): // the catalog has no say here
 		return step{}
@@ -143,7 +149,8 @@ func (p *Partition) displacesKafkaLocked(to *definitions.Consumer, c *consumers.
 }
 
 func (s *step) binding() consumers.Binding {
-	return consumers.Binding{Definition: s.definition.ID, Revision: s.definition.Revision, Dormant: !s.reads}
+	revision := cmp.Or(s.revision, s.definition.Revision)
+	return consumers.Binding{Definition: s.definition.ID, Revision: revision, Dormant: !s.reads}
 }
 
 // hasDropMove reports whether c has a move with a revision above after that discards its progress in this partition.
@@ -167,7 +174,7 @@ func (p *Partition) localLocked(c *consumers.Consumer) bool {
 func (p *Partition) inCatalog(name string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	c := p.state.Consumer(name)
+	c := p.consumerLocked(name)
 	return c != nil && p.inCatalogLocked(c)
 }
 
@@ -218,6 +225,9 @@ func (p *Partition) resolve(s *step) error {
 		s.newFloor = start
 		s.appliedRevision = 0
 	}
+	if s.unmoved {
+		s.newFloor = s.floor
+	}
 	for _, m := range s.definition.Moves {
 		target, here := m.In(p.part.Stream().ID, p.part.Number)
 		if !here || m.Revision <= s.appliedRevision {
@@ -239,6 +249,10 @@ func (p *Partition) resolve(s *step) error {
 			// Begin only gives a start to a consumer that has none. It never moves one that has progress.
 			s.newFloor = to
 			placed = true
+		case m.Kind == definitions.Seek && s.unmoved && !s.seeks && s.newFloor < start:
+			// The consumer has lost records, and only a stored state can count them. So the next step does the seek.
+			s.revision = m.Revision - 1
+			return nil
 		case m.Kind == definitions.Seek:
 			// A seek always moves. The acks above its target survive only if every seek of this step keeps them.
 			s.repeats = s.repeats || !keepsAcked(s.definition.Config.Kind, max(s.newFloor, start), to)

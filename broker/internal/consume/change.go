@@ -122,6 +122,11 @@ func (p *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error
 // lockAndChange takes the lock on the consumer's name, and does the work of change.
 func (p *Partition) lockAndChange(c *api.ConsumerChange, budget *int64) (found []State, err error) {
 	defer p.Claim(c.Name)()
+	if !c.Check {
+		if err := p.storeIfUnmoved(c.Name); err != nil {
+			return nil, err
+		}
+	}
 	found = p.States(c.Name)
 	if len(found) == 0 {
 		return nil, nil
@@ -147,6 +152,9 @@ func (p *Partition) lockAndChange(c *api.ConsumerChange, budget *int64) (found [
 // edit calls add, with p.mu held, to add commands for a consumer, and replicates them. It skips add if another request
 // has removed the consumer. If the commands move or remove the consumer, edit ends its members.
 func (p *Partition) edit(name string, add func(now *consumers.Consumer, out *consumers.Commands)) error {
+	if err := p.storeIfUnmoved(name); err != nil {
+		return err
+	}
 	err := p.Command(func(out *consumers.Commands) {
 		if now := p.state.Consumer(name); now != nil {
 			delete(p.fences, name) // a Kafka commit that is under way must not undo the change

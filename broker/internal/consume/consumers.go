@@ -41,6 +41,10 @@ type Consumers struct {
 	catalogChanged  chan struct{}                // wakes FollowCatalog
 	lastChanges     atomic.Pointer[tableChanges] // the cache of changedNames
 	unsettled       sync.Map                     // the partitions with names that are due, which each change of the catalog may help
+	changeTimes     changeTimes
+	readers         readerLists
+	stored          atomic.Int64 // about how many states of the catalog's consumers the replicas have; see room.go
+	reserved        atomic.Int64 // how many more the changes under way add
 	lastUses        lastUses
 	owners          owners                    // of consumer groups
 	pumpSlots       chan struct{}             // a semaphore that limits how many queues read at once

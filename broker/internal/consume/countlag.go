@@ -51,8 +51,12 @@ func (p *Partition) CountLag(all []State, coversAll bool, budget, oldestBudget *
 		p.counts.known = make(map[uint64]counted) // without those that were removed
 	}
 	gapsBelow := part.GapsBelow() // below this offset, a record may be missing
+	unmoved := 0                  // the derived states so far
 	for i := range all {
 		s := &all[i]
+		if s.unmoved() {
+			unmoved++
+		}
 		scan := scanner{part: part, filters: s.Config.Filters, budget: oldestBudget}
 		delay := int64(0)
 		if s.delays && len(all) <= maxConsumersWithAge {
@@ -74,7 +78,9 @@ func (p *Partition) CountLag(all []State, coversAll bool, budget, oldestBudget *
 				s.Left += length
 			case r.End == s.High && r.Start >= gapsBelow && !readAll: // the tail of the log, whose count is cached
 				fresh := recount(&scan, known[s.ID], r)
-				p.counts.known[s.ID] = fresh
+				if !s.unmoved() || unmoved <= maxUnmovedCounts {
+					p.counts.known[s.ID] = fresh
+				}
 				s.Left += fresh.records + part.Span(fresh.End, r.End)
 				s.AtMost = s.AtMost || fresh.End < r.End
 			default: // only a read can tell; each offset that the budget does not cover counts as a record

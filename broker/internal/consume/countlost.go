@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"maps"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
@@ -29,13 +30,15 @@ type lossCount struct {
 // up to backlogBytes of them to apply the consumers' filters. If that is not enough, the count is too low.
 func (p *Partition) CountLost(from, to storage.Offset) {
 	p.awaitSteps() // a consumer that the catalog has just created must exist here, or its loss is not counted
+	p.storeStart()
 	part := p.part
 	budget := int64(backlogBytes)
 	p.mu.Lock()
 	before := p.lossCounts // never changed, only replaced
 	p.mu.Unlock()
 	counts := make(map[uint64]lossCount)
-	for _, s := range p.States("") {
+	unmoved := 0 // the derived states so far
+	for _, s := range p.statesWithUnmoved(p.state.Consumers, nil) {
 		loss, known := before[s.ID]
 		if !known || loss.floor != s.Floor {
 			// The consumer has moved, so it may have passed the losses in sinceFloor. That count starts again.
@@ -58,17 +61,30 @@ func (p *Partition) CountLost(from, to storage.Offset) {
 			if !p.losesEachOffset(scan.filters) {
 				lost, until = scan.count(r)
 			}
-			part.Count.Lost.Add(lost)
+			part.Count.Lost.Add(lost * uint64(max(len(s.alike), 1)))
 			loss.matched += lost
 			loss.sinceFloor += lost
 			loss.inexact = loss.inexact || until < r.End // the budget ran out, or a read failed
 		}
 		loss.countedTo = max(loss.countedTo, uint64(to))
-		counts[s.ID] = loss
+		if s.unmoved() {
+			unmoved++
+		}
+		if !s.unmoved() || unmoved <= maxUnmovedCounts {
+			counts[s.ID] = loss
+		}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.lossCounts = counts
+}
+
+// inheritLossCountLocked gives a consumer that has just been stored what this node has counted while it was unmoved.
+func (p *Partition) inheritLossCountLocked(c *consumers.Consumer) {
+	if loss, counted := p.lossCounts[unmovedID(&c.Config, c.Floor)]; counted {
+		p.lossCounts = maps.Clone(p.lossCounts)
+		p.lossCounts[c.ID] = loss
+	}
 }
 
 // losesEachOffset reports whether a consumer with these filters surely loses a record for each offset that retention

@@ -193,7 +193,7 @@ func (p *Partition) subjectAt(offset uint64, filters []string) (string, error) {
 func (p *Partition) reject(s *State, c *api.ConsumerChange) error {
 	d := consumers.Dead{Offset: c.Reject.Offset, Reason: c.Reject.Reason}
 	p.mu.Lock()
-	consumer := p.state.Consumer(s.Name)
+	consumer := p.consumerLocked(s.Name)
 	unprocessed := consumer != nil && d.Offset < s.High && consumer.Next(d.Offset) == d.Offset
 	if unprocessed {
 		d.Deliveries = consumer.Deliveries(d.Offset)

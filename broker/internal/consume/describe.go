@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -38,6 +39,8 @@ type State struct {
 	// Processed counts the records that the consumer has passed, except lost ones. It serves to measure its rate.
 	Processed uint64 `json:"-"`
 
+	alike []*definitions.Consumer // the unmoved consumers for which it stands; see eachConsumer
+
 	skippedAbove uint64 // offsets from Floor on that a recovery has skipped
 }
 
@@ -45,7 +48,7 @@ type State struct {
 // leader.
 func (s *State) unacked() uint64 { return s.Unfinished() - min(s.skippedAbove, s.Unfinished()) }
 
-// States describes the consumer with this name, or all consumers for "".
+// States describes the consumer with this name, or all stored consumers for "".
 func (p *Partition) States(name string) []State {
 	return p.statesOf(func() []*consumers.Consumer { return p.namedLocked(name) })
 }
@@ -132,12 +135,12 @@ func (p *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 	return all
 }
 
-// namedLocked returns the consumer with this name, or all for "".
+// namedLocked returns the consumer with this name, or all stored ones for "".
 func (p *Partition) namedLocked(name string) []*consumers.Consumer {
 	if name == "" {
 		return p.state.Consumers()
 	}
-	if c := p.state.Consumer(name); c != nil {
+	if c := p.consumerLocked(name); c != nil {
 		return []*consumers.Consumer{c}
 	}
 	return nil

@@ -6,6 +6,7 @@
 // the queues of redrives are local: only their partitions store them.
 //
 //	the catalog          follow.go decides when a leader follows it, and bind.go how
+//	unmoved consumers    unmoved.go derives their state, unmovedstates.go describes them; room.go limits the others
 //	members              member.go and group.go; ack.go stores their acks and commits in the log of the partition
 //	consumer groups      ownership.go, owners.go, recall.go, rejoin.go
 //	queues               queue.go, pump.go, frames.go; roster.go and claims.go after an election
@@ -23,6 +24,7 @@
 //	silent   a partition or stream for which no leader has answered
 //	move     a change of a consumer's offsets that the catalog stores, such as a seek
 //	dormant  stored progress of a consumer that does not read the stream at present
+//	unmoved  a consumer of the catalog for which a partition stores nothing
 //	step     what a leader does to make its partition agree with the catalog about one consumer
 //	mark     what a partition stores for a NATS consumer besides its acks and failures (external.Mark)
 //	note     the settings of a NATS consumer, as the NATS front end has encoded them

@@ -19,6 +19,7 @@ import (
 type catalogSync struct {
 	seen             catalogView     // the version of the catalog for which due is complete
 	due              map[string]bool // the names that may need a step
+	wanted           map[string]int  // how many requests wait for an unmoved consumer to be stored, by its name
 	names            int             // how many names the last check of all names has visited
 	running          bool            // a goroutine runs follow
 	done             chan struct{}   // closed when due has shrunk, or running has ended; nil: nobody waits
@@ -27,8 +28,9 @@ type catalogSync struct {
 
 // catalogView is what the catalog says about one stream. table is nil if there is nothing to follow.
 type catalogView struct {
-	table  *definitions.Table
-	stream *catalog.Stream
+	table   *definitions.Table
+	stream  *catalog.Stream
+	derives bool // the partition stores no unmoved consumer
 }
 
 // CatalogChanged wakes FollowCatalog. It does not block.
@@ -50,12 +52,18 @@ const followAllAfter = time.Second
 // the partitions that a change concerns at once, and all partitions once for all changes within followAllAfter.
 func (cs *Consumers) FollowCatalog() {
 	before := cs.Catalog.State()
+	cs.changeTimes.note(before.Consumers, nil)
 	all := time.After(0)
 	for {
 		select {
 		case <-cs.catalogChanged:
 			now := cs.Catalog.State()
-			for p := range cs.LedIn(cs.streamsConcerned(before, now)...) {
+			var names []string
+			if before.Consumers != now.Consumers {
+				names = cs.changedNames(before.Consumers, now.Consumers)
+				cs.changeTimes.note(now.Consumers, names)
+			}
+			for p := range cs.LedIn(streamsConcerned(before, now, names)...) {
 				p.checkCatalog()
 			}
 			for _, p := range cs.takeUnsettled() {
@@ -76,14 +84,13 @@ func (cs *Consumers) FollowCatalog() {
 	}
 }
 
-// streamsConcerned returns the IDs of the streams that have changed between two states, or whose consumers have.
-func (cs *Consumers) streamsConcerned(before, now *catalog.State) (ids []uint64) {
+// streamsConcerned returns the IDs of the streams that have changed between two states, or whose consumers have one of
+// the names.
+func streamsConcerned(before, now *catalog.State, names []string) (ids []uint64) {
 	var filters []string
-	if before.Consumers != now.Consumers {
-		for _, name := range cs.changedNames(before.Consumers, now.Consumers) {
-			for _, c := range slices.Concat(before.Consumers.Named(name), now.Consumers.Named(name)) {
-				filters = append(filters, c.Config.Filters...)
-			}
+	for _, name := range names {
+		for _, c := range slices.Concat(before.Consumers.Named(name), now.Consumers.Named(name)) {
+			filters = append(filters, c.Config.Filters...)
 		}
 	}
 	slices.Sort(filters)
@@ -135,7 +142,7 @@ func (p *Partition) scanLocked() {
 		// stream may be a standby by now, and the catalog would overwrite the settings that came from its source.
 		current := st != nil && st.Revision >= p.part.Fence.Load()
 		if current && !st.HoldsCopies() {
-			now = catalogView{table: state.Consumers, stream: st}
+			now = catalogView{table: state.Consumers, stream: st, derives: state.DerivesConsumers() && p.part.Number > 0}
 		}
 	}
 	before := cat.seen
@@ -239,7 +246,7 @@ func (p *Partition) follow() {
 	}
 }
 
-// AwaitCatalog returns when the partition has stored what this node's catalog says about a name, or about all for "".
+// AwaitCatalog returns when the partition agrees with this node's catalog about a name, or about all for "".
 // It must not be called on an event loop. The error is retriable.
 func (p *Partition) AwaitCatalog(ctx context.Context, name string) error {
 	p.mu.Lock()
@@ -304,12 +311,12 @@ func (p *Partition) NoteConfirmed() {
 	p.catalogSync.catalogConfirmed = p.leads
 }
 
-// Follows reports whether a member can join a consumer without waiting for the catalog.
+// Follows reports whether a member can join a consumer without waiting for the catalog, or for AwaitStored.
 func (p *Partition) Follows(name string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	current := p.catalogSync.catalogConfirmed || !p.node.Clustered
-	return current && p.syncNameLocked(name)
+	return current && p.syncNameLocked(name) && p.state.Progress(name) != nil
 }
 
 // syncNameLocked starts the step for a name, if it needs one. It reports whether the partition agrees with the catalog

@@ -113,6 +113,9 @@ func (p *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 			return err
 		}
 	} else {
+		if err := p.storeIfUnmoved(r.Name); err != nil {
+			return err
+		}
 		// The lock on the name keeps other requests from changing the consumer between the decision and the command.
 		defer p.Claim(r.Name)()
 	}
@@ -134,7 +137,7 @@ func (p *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 	var refused error
 	// p.mu was released since the decision, so the command checks again what members, the catalog or an election may
 	// have changed.
-	err = p.Command(func(out *consumers.Commands) {
+	err = p.Command(func(*consumers.Commands) {
 		switch c := p.state.Consumer(r.Name); {
 		case p.groups[r.Name] != nil: // a member has joined meanwhile
 			refused = errTaken(r.Name)
@@ -147,7 +150,7 @@ func (p *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 		case r.Action == commitOffset:
 			answer.Changed = p.commitOffsetLocked(r.Name, r.Alone, c, q, answer.Changed)
 		default:
-			out.Remove(c.ID)
+			p.removeOffsetLocked(c)
 		}
 	})
 	p.mu.Lock()
@@ -165,7 +168,7 @@ func (p *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 // commit or a removal, answer.Done says that the caller may store it.
 func (p *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answer *offsetAnswer) error {
 	st := p.part.Stream()
-	c := p.state.Consumer(r.Name)
+	c := p.consumerLocked(r.Name)
 	answer.Has = storedScope(st, c)
 	otherKind := c != nil && c.Config.Kind != wire.KindPositions
 	isNATS := c != nil && ofNATS(st, c)

@@ -106,24 +106,27 @@ func (p *Partition) splitLocked(maxSkipped int, wanted func(string) bool) (watch
 	return watched, skipped
 }
 
-// watchedStates describes the consumers that the node does not skip.
+// watchedStates describes the stored consumers that the node does not skip.
 func (p *Partition) watchedStates() []State {
-	watched, _ := p.splitStates(0, nil)
-	return watched
+	return p.statesOf(func() []*consumers.Consumer {
+		watched, _ := p.splitLocked(0, nil)
+		return watched
+	})
 }
 
-// splitStates describes the consumers that splitLocked returns, and marks the skipped ones as Unwatched.
+// splitStates describes the consumers that splitLocked returns, and marks the skipped ones as Unwatched. watched also
+// has the unmoved consumers, as statesWithUnmoved describes them.
 func (p *Partition) splitStates(maxSkipped int, wanted func(string) bool) (watched, skipped []State) {
 	n := 0
-	all := p.statesOf(func() []*consumers.Consumer {
+	all := p.statesWithUnmoved(func() []*consumers.Consumer {
 		watched, skipped := p.splitLocked(maxSkipped, wanted)
-		n = len(watched)
-		return append(watched, skipped...)
-	})
-	for i := n; i < len(all); i++ {
+		n = len(skipped)
+		return append(skipped, watched...)
+	}, wanted)
+	for i := range n {
 		all[i].Unwatched = true
 	}
-	return all[:n:n], all[n:]
+	return all[n:], all[:n:n]
 }
 
 // Watched describes the consumers of the cluster for background checks. It is like Routine, but returns at most one

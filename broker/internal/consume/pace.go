@@ -15,6 +15,9 @@ type pace struct {
 	samples []paceSample // the oldest first
 
 	sampled atomic.Uint64 // the high watermark at the last sampleMatch
+	// nonEmptySince is the time, in Unix ms, from which each sample has found this node leading a log with records. It
+	// is 0 if the last one has not.
+	nonEmptySince atomic.Int64
 }
 
 // paceSample has the counters of the consumers at one time.
@@ -60,8 +63,14 @@ func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample
 // SamplePace records the progress of the consumers. The node calls it whenever it samples the partition's traffic.
 func (p *Partition) SamplePace(now time.Time) {
 	var all []State
-	if !p.part.Gone.Load() && p.part.Raft.IsLeader() && p.everUsed() {
+	leads := !p.part.Gone.Load() && p.part.Raft.IsLeader()
+	if leads && p.everUsed() {
 		all = p.watchedStates()
+	}
+	if leads && p.part.Start() < p.part.High() {
+		p.pace.nonEmptySince.CompareAndSwap(0, now.UnixMilli())
+	} else {
+		p.pace.nonEmptySince.Store(0)
 	}
 	p.pace.sample(now, all)
 }

@@ -63,19 +63,24 @@ func (cs *Consumers) lastOfPage(r api.ConsumerRange) (through string) {
 			through = names[r.Most-1]
 		}
 	}
+	add := func(name string) {
+		if r.HasName(name, through) {
+			names = append(names, name)
+		}
+		if len(names) > 2*r.Most {
+			keepFirst()
+		}
+	}
 	for p := range cs.Led {
 		if !r.HasStream(p.part.Stream().ID) {
 			continue
 		}
 		p.mu.Lock()
 		for c := range p.state.All() {
-			if !r.HasName(c.Name, through) {
-				continue
-			}
-			names = append(names, c.Name)
-			if len(names) > 2*r.Most {
-				keepFirst()
-			}
+			add(c.Name)
+		}
+		for d := range p.allUnmovedLocked {
+			add(d.Name)
 		}
 		p.mu.Unlock()
 	}

@@ -76,7 +76,13 @@ func (p *Partition) Apply(data []byte) error {
 	defer p.mu.Unlock()
 	defer p.noteFenceLocked(p.state.Fence())
 	p.noteUnstartedLocked()
-	err := p.state.ApplyPlacing(data, p.notePlacedLocked)
+	err := p.state.ApplyPlacing(data, func(c, before *consumers.Consumer) {
+		p.notePlacedLocked(c, before)
+		if before == nil {
+			p.node.stored.Add(1)
+			p.inheritLossCountLocked(c)
+		}
+	})
 	for name := range p.catalogSync.due { // apply new filters before any later record is delivered
 		p.currentGroupLocked(name)
 	}
@@ -102,7 +108,9 @@ func (p *Partition) Restore(data []byte) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	defer p.noteFenceLocked(p.state.Fence())
-	return p.state.Restore(data)
+	err := p.state.Restore(data)
+	p.node.stored.Add(p.countStoredLocked())
+	return err
 }
 
 // noteFenceLocked copies the stream revision that Fence has stored to the replica, if it differs from before.

@@ -94,6 +94,15 @@ func (p *Partition) namesAfter(after string) (names []string, err error) {
 			names = append(names, name)
 		}
 	}
+	// If the stream has very many unmoved consumers, the copy derives them too, from those of partition 0. That gives the
+	// same state, unless they have lost records.
+	crowded := len(p.derivableLocked())*len(p.part.Stream().Partitions) > maxUnmovedStates
+	for d := range p.allUnmovedLocked {
+		derivable := crowded && p.unmovedFloorLocked(d) == p.part.Start()
+		if d.Name > after && !derivable {
+			names = append(names, d.Name)
+		}
+	}
 	slices.Sort(names)
 	return names, nil
 }
@@ -104,7 +113,7 @@ func (p *Partition) savedConsumer(name string) (*saved.Consumer, *scope.Consumer
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	st := p.part.Stream()
-	c := p.state.Progress(name)
+	c := p.progressLocked(name)
 	if c == nil {
 		return nil, nil
 	}

@@ -35,7 +35,7 @@ func (p *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err er
 	}
 	if c.Check {
 		p.mu.Lock()
-		if current := p.state.Consumer(s.Name); current != nil {
+		if current := p.consumerLocked(s.Name); current != nil {
 			measure(current)
 		}
 		p.mu.Unlock()

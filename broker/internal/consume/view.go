@@ -36,7 +36,7 @@ func (p *Partition) View(name string) *View {
 	return p.viewLocked(name)
 }
 
-// has reports whether View would return a consumer.
+// has reports whether the partition stores a consumer with this name, even a dormant one.
 func (p *Partition) has(name string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -45,7 +45,7 @@ func (p *Partition) has(name string) bool {
 
 func (p *Partition) viewLocked(name string) *View {
 	st := p.part.Stream()
-	c := p.state.Progress(name)
+	c := p.progressLocked(name)
 	if c == nil {
 		return nil
 	}
@@ -76,7 +76,7 @@ func (p *Partition) rejoiningLocked(c *consumers.Consumer) bool {
 func (p *Partition) nextUnprocessed(name string, from uint64) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if c := p.state.Consumer(name); c != nil {
+	if c := p.consumerLocked(name); c != nil {
 		return c.Next(from)
 	}
 	return from

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
@@ -12,14 +13,31 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// roomFor refuses a new stream if the nodes lack the disk space or the memory for its replicas. Once the catalog has
-// the stream, every start of a node needs that memory. roomFor assumes that replicas are spread evenly, and that all
-// nodes have the memory limit of this one.
+// roomFor refuses a new stream if the nodes lack the disk space or the memory for its replicas and consumers. Once
+// the catalog has the stream, every start of a node needs that memory. roomFor assumes that replicas are spread evenly,
+// and that all nodes have the memory limit of this one.
 //
 // The new replicas count as existing until the caller calls release: by then the catalog has them, or never will.
 func (en *Engine) roomFor(ctx context.Context, spec catalog.StreamSpec) (release func(), err error) {
 	replicas := cmp.Or(spec.Replicas, catalog.DefaultReplicas)
-	return en.roomForReplicas(ctx, spec.Name, replicas, en.replicasOf(max(int(spec.Partitions), 1), replicas))
+	releaseReplicas, err := en.roomForReplicas(ctx, spec.Name, replicas, en.replicasOf(max(int(spec.Partitions), 1), replicas))
+	if err != nil {
+		return nil, err
+	}
+	releaseConsumers, err := en.consumers.ReserveForStream(nil, spec.Name, spec.AllSubjects(), en.replicasOf(1, replicas))
+	return bothOrNone(releaseReplicas, releaseConsumers, err)
+}
+
+// bothOrNone joins two reservations. If the second has failed with err, it releases the first.
+func bothOrNone(first, second func(), err error) (release func(), _ error) {
+	if err != nil {
+		first()
+		return nil, err
+	}
+	return func() {
+		first()
+		second()
+	}, nil
 }
 
 // replicasOf returns how many partition replicas a stream has on all nodes together.
@@ -89,7 +107,8 @@ func (en *Engine) roomForReplicas(ctx context.Context, stream string, replicas u
 	}, nil
 }
 
-// roomToGrow checks and reserves room for the partitions and replicas that an update adds to a stream; see roomFor.
+// roomToGrow checks and reserves room for the partitions, replicas and consumers that an update adds to a stream; see
+// roomFor.
 func (en *Engine) roomToGrow(ctx context.Context, name string, update *catalog.StreamUpdate) (release func(), err error) {
 	st := en.Catalog.State().Stream(name)
 	if st == nil {
@@ -104,10 +123,13 @@ func (en *Engine) roomToGrow(ctx context.Context, name string, update *catalog.S
 		replicas = *update.Replicas
 	}
 	added := en.replicasOf(partitions, replicas) - en.replicasOf(len(st.Partitions), st.Replicas)
-	if added <= 0 {
-		return func() {}, nil
+	subjects := slices.Concat(st.AllSubjects(), update.Subjects)
+	releaseConsumers, err := en.consumers.ReserveForStream(st, name, subjects, int(replicas))
+	if err != nil || added <= 0 {
+		return releaseConsumers, err
 	}
-	return en.roomForReplicas(ctx, name, replicas, added)
+	releaseReplicas, err := en.roomForReplicas(ctx, name, replicas, added)
+	return bothOrNone(releaseConsumers, releaseReplicas, err)
 }
 
 // The first node of Config.Nodes starts the cluster alone, and the others join a moment later. Until they have, a new

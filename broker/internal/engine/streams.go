@@ -346,7 +346,12 @@ func (c *Caller) UndeleteStream(ctx context.Context, id uint64, dryRun bool,
 		if st := en.Catalog.State().Streams[id]; st != nil {
 			var err error
 			name = st.Name
-			spec := catalog.StreamSpec{Name: st.Name, Partitions: uint32(len(st.Partitions)), Replicas: st.Replicas}
+			spec := catalog.StreamSpec{
+				Name:       st.Name,
+				Subjects:   st.AllSubjects(),
+				Partitions: uint32(len(st.Partitions)),
+				Replicas:   st.Replicas,
+			}
 			releaseRoom, err = en.roomFor(ctx, spec)
 			if err != nil {
 				return nil, err

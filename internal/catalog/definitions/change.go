@@ -66,6 +66,8 @@ func (t *Table) Edit(name string, put ...*Consumer) Edit {
 type Streams struct {
 	Living   iter.Seq[Stream] // in the same order on all nodes
 	Complete iter.Seq[Stream] // all that are not being restored, including deleted ones
+
+	NotesArrivals bool // the data format has Consumer.Arrivals
 }
 
 // Apply returns the table after a change. Errors: ErrConflict; *wire.Error.
@@ -76,7 +78,7 @@ func (t *Table) Apply(c *Change, streams Streams) (*Table, error) {
 		return nil, ErrConflict
 	}
 	for _, e := range c.Edits {
-		if err := next.edit(t, e, c.Expires, streams.Living); err != nil {
+		if err := next.edit(t, e, c.Expires, streams); err != nil {
 			return nil, err
 		}
 	}
@@ -96,7 +98,7 @@ func (t *Table) Apply(c *Change, streams Streams) (*Table, error) {
 }
 
 // edit applies e to t, an unpublished copy of base. expires says that the consumers which e deletes have expired.
-func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream]) error {
+func (t *Table) edit(base *Table, e Edit, expires bool, streams Streams) error {
 	if !slices.Equal(e.Seen, t.Edit(e.Name).Seen) {
 		return ErrConflict
 	}
@@ -121,7 +123,10 @@ func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream])
 		for i := range c.Moves {
 			c.Moves[i].Revision = cmp.Or(c.Moves[i].Revision, t.Last)
 		}
-		c.Provisional = c.Provisional && !c.readsAny(living)
+		c.Provisional = c.Provisional && !c.readsAny(streams.Living)
+		if streams.NotesArrivals {
+			c.Arrivals = t.arrivalsOf(&c, streams.Complete)
+		}
 		named = append(named, &c)
 	}
 	// Keep the existing consumers that e neither deletes nor replaces.
@@ -144,7 +149,7 @@ func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream])
 	if len(named) < 2 {
 		return nil
 	}
-	for st := range living {
+	for st := range streams.Living {
 		if collide(named, st) {
 			return ErrCollision(e.Name, st.Name)
 		}

@@ -33,6 +33,9 @@ type Consumer struct {
 	Revives  uint64   `json:"revives,omitempty"`  // the expired consumer whose member has created it
 	Differed string   `json:"differed,omitempty"` // how the copies from which it was imported differed, in words
 
+	// Arrivals has the streams that it began to read after its creation, with the number of that change; see Since.
+	Arrivals map[uint64]uint64 `json:"arrivals,omitempty"`
+
 	// Awaits lists the streams that it reads, and that could not report their copies of it when it was imported.
 	Awaits []uint64 `json:"awaits,omitempty"`
 	// Restored says that it comes from a backup, and no client has used it since. It may be a stale copy.

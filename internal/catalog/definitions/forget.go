@@ -38,11 +38,13 @@ func (t *Table) withoutStored(upTo map[uint64]uint64) *Table {
 func (t *Table) Purged(stream uint64) *Table {
 	next := t.withoutStored(map[uint64]uint64{stream: t.Last})
 	next = next.rewritten(next.All, func(c *Consumer) bool {
-		before := len(c.Without) + len(c.Awaits)
+		before := len(c.Without) + len(c.Awaits) + len(c.Arrivals)
 		isStream := func(id uint64) bool { return id == stream }
 		c.Without = slices.DeleteFunc(slices.Clone(c.Without), isStream)
 		c.Awaits = slices.DeleteFunc(slices.Clone(c.Awaits), isStream)
-		return len(c.Without)+len(c.Awaits) < before
+		c.Arrivals = maps.Clone(c.Arrivals)
+		delete(c.Arrivals, stream)
+		return len(c.Without)+len(c.Awaits)+len(c.Arrivals) < before
 	})
 	next.Unsurveyed = maps.Clone(t.Unsurveyed)
 	delete(next.Unsurveyed, stream)

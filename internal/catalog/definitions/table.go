@@ -208,7 +208,7 @@ func sizeOf(named []*Consumer) (bytes int) {
 	)
 	for _, c := range named {
 		bytes += consumerBytes + len(c.Name) + quotedSize(c.Config.DeadLetter) + quotedSize(c.Differed)
-		bytes += numberBytes * (len(c.Config.Backoff) + len(c.Without) + len(c.Merged) + len(c.Awaits))
+		bytes += numberBytes * (len(c.Config.Backoff) + len(c.Without) + len(c.Merged) + len(c.Awaits) + 2*len(c.Arrivals))
 		for _, f := range slices.Concat(c.Config.Filters, c.Added) {
 			bytes += quotedSize(f)
 		}

@@ -94,8 +94,32 @@ type ConsumerState struct {
 
 	DeliverTo string `json:",omitempty"` // the subject of a push consumer
 
+	// Others has the totals of further partitions of the stream, in which the consumer has not moved. Only an answer
+	// about all consumers has it, and only if it would be too long otherwise.
+	Others OtherPartitions `json:",omitzero"`
+
 	// Readers says that some Members are in a Kafka group. For its meaning without Members, see Unwatched.
 	Readers bool `json:"-"`
+}
+
+// OtherPartitions adds up the fields of ConsumerState with the same names.
+type OtherPartitions struct {
+	Count             uint32
+	Left, Bytes, Lost uint64
+	AtMost            bool
+	Oldest            int64
+}
+
+// Add adds one partition.
+func (o *OtherPartitions) Add(s *ConsumerState) {
+	o.Count++
+	o.Left += s.Left
+	o.Bytes += s.Bytes
+	o.Lost += s.Lost
+	o.AtMost = o.AtMost || s.AtMost
+	if s.Oldest != 0 && (o.Oldest == 0 || s.Oldest < o.Oldest) {
+		o.Oldest = s.Oldest
+	}
 }
 
 // MembersPaused is ConsumerState.Stalled if the owner of the partition has paused it, or all workers of a queue have.

@@ -29,6 +29,9 @@ const (
 	httpCost = 12 << 10
 	// partitionCost is twice what an idle replica costs with its goroutines, because the collector needs room too.
 	partitionCost = 128 << 10
+	// consumerStateCost is what the state of one consumer in one replica costs, with the descriptions of it that the
+	// node makes for each health check.
+	consumerStateCost = 4 << 10
 	// Costs of what a client opens on a connection. A request may be a goroutine.
 	ConversationCost = 1 << 10
 	CursorCost       = 1 << 10
@@ -50,6 +53,9 @@ func DefaultMemoryLimit(available int64) int64 { return int64(float64(available)
 
 // MaxPartitions is how many partitions a node with these settings has memory for.
 func MaxPartitions(c *Config) int { return int(c.MemoryLimit / partitionCost) }
+
+// MaxConsumerStates is for how many pairs of a consumer and a replica a node with these settings has memory.
+func MaxConsumerStates(c *Config) int64 { return c.MemoryLimit / consumerStateCost }
 
 func connectionBytes(tls bool) int64 {
 	if tls {

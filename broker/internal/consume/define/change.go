@@ -53,7 +53,7 @@ func (d *Definer) Change(ctx context.Context, r *api.ConsumerChange,
 			next.PausedUntil = *r.PauseUntil
 			err = d.mayPause(ctx, r, streams)
 		default:
-			moved, err = d.seek(ctx, state, *r, next, streams)
+			moved, err = d.seek(ctx, state, *r, next, c)
 		}
 		if err != nil || r.Check { // a dry run proposes nothing
 			return nil, err
@@ -85,9 +85,11 @@ func (d *Definer) mayPause(ctx context.Context, r *api.ConsumerChange, streams [
 	return nil
 }
 
-// seek records a seek in next, the new revision of the consumer. It returns a preview from the partitions that answer.
+// seek records a seek in next, the new revision of the consumer that c stores. It returns a preview from the partitions
+// that answer.
 func (d *Definer) seek(ctx context.Context, state *catalog.State, r api.ConsumerChange, next *definitions.Consumer,
-	streams []*catalog.Stream) ([]api.ConsumerState, error) {
+	c *change) ([]api.ConsumerState, error) {
+	streams := c.streams
 	withDeleted := streams // a deleted stream can be undeleted, so it gets the seek too
 	if r.Streams == nil {
 		withDeleted = append(api.DeletedOf(state, next), streams...)
@@ -102,6 +104,11 @@ func (d *Definer) seek(ctx context.Context, state *catalog.State, r api.Consumer
 	}
 	start := d.fixedStart(r.Start)
 	s := d.survey(ctx, streams, question{Name: r.Name, Start: &r.Start})
+	for key, report := range s.reports {
+		if report.Unmoved {
+			c.stores.Add(state.Streams[key.Stream], 1)
+		}
+	}
 	previews := make(map[replica.Key]api.ConsumerState)
 	for _, p := range d.consumers.Preview(ctx, s.servers, r) {
 		key := replica.Key{Stream: p.Stream.ID, Number: p.Partition}

@@ -261,6 +261,14 @@ func (x *declaration) checkWithLeaders(ctx context.Context, c *change) error {
 	if err := x.checkMembers(s); err != nil {
 		return err
 	}
+	for _, st := range added {
+		// Partition 0 stores each consumer. The others store one that a member joins, or that begins elsewhere.
+		partitions := 1
+		if x.who.Intent == scope.ToJoin || ask.Start != nil {
+			partitions = len(st.Partitions)
+		}
+		c.stores.Add(st, partitions)
+	}
 	addMove(x.next, definitions.Drop, left, wire.Start{})
 	if err := s.addMove(x.next, definitions.Widen, widened, x.fixedStart(wire.Start{From: wire.FromNext})); err != nil {
 		return err

@@ -27,6 +27,7 @@ package define
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -62,9 +63,10 @@ func New(cs *consume.Consumers, ps *peer.Peers) *Definer {
 // change is a planned edit of the catalog, and says how to wait until the partition leaders have applied it.
 type change struct {
 	definitions.Edit
-	streams []*catalog.Stream // the streams whose leaders to wait for
-	await   question          // what to ask those leaders
-	widens  bool              // the edit widens the filters: wait for consume.WidenTime if a leader does not answer
+	streams []*catalog.Stream  // the streams whose leaders to wait for
+	await   question           // what to ask those leaders
+	widens  bool               // the edit widens the filters: wait for consume.WidenTime if a leader does not answer
+	stores  consume.StateCount // the states that partitions have to store for the edit
 }
 
 // apply proposes what plan returns, and waits briefly until the partitions have followed. It plans again after a
@@ -88,6 +90,11 @@ func (d *Definer) propose(ctx context.Context, c *change) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+	release, err := d.consumers.Reserve(c.stores, fmt.Sprintf("consumer %q", c.Name))
+	if err != nil {
+		return err
+	}
+	defer release()
 	if err := d.Catalog.ChangeConsumers(ctx, &definitions.Change{Edits: []definitions.Edit{c.Edit}}); err != nil {
 		return err
 	}

@@ -93,7 +93,7 @@ func (d *Definer) Configure(ctx context.Context, p *consume.Partition,
 		err = errChanged(q.Consumer)
 	}
 	if err == nil {
-		err = p.AwaitCatalog(ctx, q.Consumer)
+		err = p.AwaitStored(ctx, q.Consumer)
 	}
 	if err == nil && returnsAfterExpiry(c, q) {
 		err = resume(p, q)

@@ -46,6 +46,7 @@ type report struct {
 	Offset    uint64      `json:",omitempty"` // of Start
 	High      uint64      `json:",omitempty"` // with Details: the high watermark
 	Err       *wire.Error `json:",omitempty"` // why there is no Offset
+	Unmoved   bool        `json:",omitempty"` // with Start: the partition stores nothing for the consumer
 	Kafka     bool        `json:",omitempty"` // only Kafka clients use the consumer
 	Rejoining bool        `json:",omitempty"` // members of the previous leader may still join
 	// Foreign is the local or dormant consumer with this name, if there is one.
@@ -94,6 +95,7 @@ func (d *Definer) fill(ctx context.Context, p *consume.Partition, q *question, r
 		return false
 	}
 	if q.Start != nil {
+		r.Unmoved = p.Unmoved(q.Name)
 		var err error
 		r.Offset, err = p.Replica().Resolve(*q.Start)
 		if err != nil {

@@ -88,6 +88,7 @@ func (n *consumerSet) describe(partitions bool) *adminv1.Consumer {
 		if lag.Oldest != nil && isOldest {
 			c.Lag.Oldest = lag.Oldest
 		}
+		addOtherPartitions(c, &st.Others)
 		c.Speed += st.Speed
 		c.Lost += st.Lost
 		c.Full = c.Full || st.Full
@@ -165,6 +166,19 @@ func (n *consumerSet) describe(partitions bool) *adminv1.Consumer {
 	c.Members = slices.Sorted(maps.Keys(members))
 	c.Streams = slices.Compact(c.Streams)
 	return c
+}
+
+// addOtherPartitions adds the partitions that have no state of their own to the totals of a consumer.
+func addOtherPartitions(c *adminv1.Consumer, others *api.OtherPartitions) {
+	c.Partitions += others.Count
+	c.Lost += others.Lost
+	c.Lag.Records += others.Left
+	c.Lag.Bytes += others.Bytes
+	c.Lag.AtMost = c.Lag.AtMost || others.AtMost
+	oldest := time.UnixMilli(others.Oldest)
+	if others.Oldest != 0 && (c.Lag.Oldest == nil || oldest.Before(c.Lag.Oldest.AsTime())) {
+		c.Lag.Oldest = timestamppb.New(oldest)
+	}
 }
 
 // withFilters appends to all the filters from more that it does not have yet.
