@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/internal/catalog/filterindex"
+	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -48,7 +49,8 @@ type State struct {
 	living []*Stream           // the same streams, sorted by name
 	loads  map[uint64]nodeLoad // what each node shall hold of Streams
 
-	bySubject filterindex.Index // the names of byName, by Stream.AllSubjects
+	bySubject  filterindex.Index         // the names of byName, by Stream.AllSubjects
+	partitions [wire.MaxReplicas + 1]int // see PartitionsByReplicas
 
 	maxFormat int // CatalogConfig.MaxFormat of this node; it must not affect the result of a command
 }
@@ -89,6 +91,9 @@ func (s *State) Reached(filters []string) (streams []*Stream) {
 	return streams
 }
 
+// PartitionsByReplicas returns how many partitions the streams of Living have, by their replication factor.
+func (s *State) PartitionsByReplicas() [wire.MaxReplicas + 1]int { return s.partitions }
+
 // ChangedStreams returns the streams of Living that are new or have changed since an earlier state.
 func (s *State) ChangedStreams(earlier *State) (changed []*Stream) {
 	if s.MapVersion == earlier.MapVersion {
@@ -118,12 +123,14 @@ func (s *State) index() {
 	s.byName = make(map[string]*Stream, len(s.Streams))
 	s.loads = make(map[uint64]nodeLoad)
 	s.bySubject = filterindex.Index{}
+	clear(s.partitions[:])
 	for _, st := range s.Streams {
 		st.fillServers()
 		addStream(s.loads, st, 1)
 		if st.Deleted == 0 {
 			s.byName[st.Name] = st
 			s.bySubject = s.bySubject.Replace(st.Name, nil, st.AllSubjects())
+			s.countPartitions(st, 1)
 		}
 	}
 	for id := range s.Nodes { // an old snapshot lacks LastNode
@@ -138,15 +145,21 @@ func (s *State) setLiving(name string, st *Stream) {
 	var before, after []string
 	if old := s.byName[name]; old != nil {
 		before = old.AllSubjects()
+		s.countPartitions(old, -1)
 	}
 	if st == nil {
 		delete(s.byName, name)
 	} else {
 		s.byName[name] = st
 		after = st.AllSubjects()
+		s.countPartitions(st, 1)
 	}
 	s.living = s.replaceLiving(name, st)
 	s.bySubject = s.bySubject.Replace(name, before, after)
+}
+
+func (s *State) countPartitions(st *Stream, sign int) {
+	s.partitions[min(st.Replicas, wire.MaxReplicas)] += sign * len(st.Partitions)
 }
 
 // replaceLiving returns a copy of living with st in place of the stream called name. A nil st removes that stream.

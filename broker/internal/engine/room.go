@@ -90,8 +90,8 @@ func (en *Engine) roomForReplicas(ctx context.Context, stream string, replicas u
 	state := en.Catalog.State()
 	nodes := max(len(state.Nodes), 1)
 	existing := en.pendingReplicas
-	for _, st := range state.Living() {
-		existing += en.replicasOf(len(st.Partitions), st.Replicas)
+	for replicas, partitions := range state.PartitionsByReplicas() {
+		existing += en.replicasOf(partitions, uint8(replicas))
 	}
 	// The division rounds up, because some node holds the remainder.
 	if perNode := (existing + added + nodes - 1) / nodes; perNode > limit {

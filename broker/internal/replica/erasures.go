@@ -205,10 +205,12 @@ func (e *Erasures) snapshot() []byte {
 func (e *Erasures) restore(data []byte) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	defer e.replicas.ErasuresChanged()
 	err := e.state.Restore(data)
 	e.publishLocked()
 	e.changes.Add(1)
+	if e.Unfinished() { // each wake-up costs a pass over all partitions
+		e.replicas.ErasuresChanged()
+	}
 	return err
 }
 

@@ -129,8 +129,10 @@ func (rs *Replicas) startPartitions(ctx context.Context, parallel int, streams .
 	}
 	// After an error too: what has started is kept.
 	rs.Partitions.Change(func(next map[Key]*Partition) { maps.Copy(next, started) })
-	rs.ErasuresChanged()
 	parts := slices.Collect(maps.Values(started))
+	if slices.ContainsFunc(parts, func(p *Partition) bool { return p.Erasures.Unfinished() }) {
+		rs.ErasuresChanged()
+	}
 	for _, p := range parts { // an update may have come before the set had the partition
 		if now := rs.Catalog.State().Streams[p.Stream().ID]; now != nil && now.Revision > p.Stream().Revision {
 			rs.StreamUpdated(now) // waits for the loops, which never wait for a stream's lock

@@ -3,6 +3,7 @@ package recorder
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -33,7 +34,12 @@ func streamEvents(before, after *catalog.State) (all []timeline.Event) {
 			}
 		}
 	}
-	for id, is := range after.Streams {
+	candidates := maps.Values(after.Streams)
+	if len(after.Streams) > len(before.Streams) { // a creation changes no deleted stream
+		candidates = slices.Values(after.ChangedStreams(before))
+	}
+	for is := range candidates {
+		id := is.ID
 		switch was := before.Streams[id]; {
 		case was == is:
 		case was == nil:
