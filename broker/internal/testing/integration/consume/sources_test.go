@@ -257,7 +257,9 @@ func TestSourceEndsWithItsConsumer(t *testing.T) {
 	b.half(b.next("job"), "first consumer")
 	remove := func() {
 		_ = b.queue.Close()
-		b.must(admin.New(b.Client).DeleteConsumer(b.ctx, "workers"))
+		operator := admin.New(b.Client)
+		defer operator.Close()
+		b.must(operator.DeleteConsumer(b.ctx, "workers"))
 	}
 	b.passWindow()
 	remove()
