@@ -2702,7 +2702,9 @@ type GetImportResponse struct {
 	// The digest that FinishImport has stored with finished.
 	Digest []byte `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"`
 	// The messages from finished on that the partition has stored, ascending.
-	Unfinished    []*ImportedMessage `protobuf:"bytes,4,rep,name=unfinished,proto3" json:"unfinished,omitempty"`
+	Unfinished []*ImportedMessage `protobuf:"bytes,4,rep,name=unfinished,proto3" json:"unfinished,omitempty"`
+	// Number of the stream, for FinishImport.
+	StreamId      uint64 `protobuf:"varint,5,opt,name=stream_id,json=streamId,proto3" json:"stream_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2763,6 +2765,13 @@ func (x *GetImportResponse) GetUnfinished() []*ImportedMessage {
 		return x.Unfinished
 	}
 	return nil
+}
+
+func (x *GetImportResponse) GetStreamId() uint64 {
+	if x != nil {
+		return x.StreamId
+	}
+	return 0
 }
 
 // ImportedMessage is a stored message of an import.
@@ -2827,7 +2836,10 @@ type FinishImportRequest struct {
 	// All messages below this sequence have their acknowledgement, so the cluster stores none of them from now on. At least 1.
 	Finished uint64 `protobuf:"varint,2,opt,name=finished,proto3" json:"finished,omitempty"`
 	// A hash of all messages below finished, 1 to 64 bytes. A later run compares it, and so detects other data under the same name.
-	Digest        []byte `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"`
+	Digest []byte `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"`
+	// The stream_id that GetImport has returned before the messages were published. If another stream has the subject since, it lacks them,
+	// and the call fails with UNKNOWN_STREAM.
+	StreamId      uint64 `protobuf:"varint,4,opt,name=stream_id,json=streamId,proto3" json:"stream_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2881,6 +2893,13 @@ func (x *FinishImportRequest) GetDigest() []byte {
 		return x.Digest
 	}
 	return nil
+}
+
+func (x *FinishImportRequest) GetStreamId() uint64 {
+	if x != nil {
+		return x.StreamId
+	}
+	return 0
 }
 
 type FinishImportResponse struct {
@@ -3128,21 +3147,23 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\x12GetHistoryResponse\x12,\n" +
 	"\x05entry\x18\x01 \x01(\v2\x16.tidewire.log.v1.EntryR\x05entry\"C\n" +
 	"\x10GetImportRequest\x12/\n" +
-	"\x06source\x18\x01 \x01(\v2\x17.tidewire.log.v1.ImportR\x06source\"\xa7\x01\n" +
+	"\x06source\x18\x01 \x01(\v2\x17.tidewire.log.v1.ImportR\x06source\"\xc4\x01\n" +
 	"\x11GetImportResponse\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x1a\n" +
 	"\bfinished\x18\x02 \x01(\x04R\bfinished\x12\x16\n" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12@\n" +
 	"\n" +
 	"unfinished\x18\x04 \x03(\v2 .tidewire.log.v1.ImportedMessageR\n" +
-	"unfinished\"?\n" +
+	"unfinished\x12\x1b\n" +
+	"\tstream_id\x18\x05 \x01(\x04R\bstreamId\"?\n" +
 	"\x0fImportedMessage\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x10\n" +
-	"\x03tag\x18\x02 \x01(\fR\x03tag\"z\n" +
+	"\x03tag\x18\x02 \x01(\fR\x03tag\"\x97\x01\n" +
 	"\x13FinishImportRequest\x12/\n" +
 	"\x06source\x18\x01 \x01(\v2\x17.tidewire.log.v1.ImportR\x06source\x12\x1a\n" +
 	"\bfinished\x18\x02 \x01(\x04R\bfinished\x12\x16\n" +
-	"\x06digest\x18\x03 \x01(\fR\x06digest\"J\n" +
+	"\x06digest\x18\x03 \x01(\fR\x06digest\x12\x1b\n" +
+	"\tstream_id\x18\x04 \x01(\x04R\bstreamId\"J\n" +
 	"\x14FinishImportResponse\x12\x1a\n" +
 	"\bfinished\x18\x01 \x01(\x04R\bfinished\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\fR\x06digest2\xce\a\n" +

@@ -134,7 +134,7 @@ func (s *Service) sendImported(
 		pages = append(pages, nil)
 	}
 	for _, page := range pages {
-		out := &logv1.GetImportResponse{Partition: partition, Finished: got.Finished, Digest: got.Digest}
+		out := &logv1.GetImportResponse{StreamId: c.stream.ID, Partition: partition, Finished: got.Finished, Digest: got.Digest}
 		for _, r := range page {
 			tag := binary.LittleEndian.AppendUint64(nil, r.Tag)
 			out.Unfinished = append(out.Unfinished, &logv1.ImportedMessage{Sequence: r.Sequence, Tag: tag})
@@ -154,8 +154,15 @@ func (s *Service) FinishImport(ctx context.Context, r *logv1.FinishImportRequest
 	if n := len(r.Digest); n == 0 || n > wire.MaxDigest {
 		return nil, calls.BadField("digest", fmt.Sprintf("must be a hash of the finished messages, 1 to %d bytes", wire.MaxDigest))
 	}
+	if r.StreamId == 0 {
+		return nil, calls.BadField("stream_id", "copy it from the answer of GetImport")
+	}
 	var stored []client.ImportProgress
 	err := s.withImport(ctx, r.Source, func(c *importCall) (err error) {
+		if c.stream.ID != r.StreamId {
+			return &wire.Error{Code: wire.CodeUnknownStream, Stream: c.stream.Name, Message: fmt.Sprintf(
+				"the subject of the import does not belong to the stream with the id %d: begin again with GetImport", r.StreamId)}
+		}
 		stored, err = c.finish(ctx, client.ImportProgress{Finished: r.Finished, Digest: r.Digest})
 		return err
 	})

@@ -42,7 +42,8 @@ func (b *books) getImport(source *logv1.Import) (all []*logv1.GetImportResponse,
 // finish calls FinishImport, and checks its answer.
 func (b *books) finish(finished uint64, digest string, wantFinished uint64, wantDigest string) {
 	b.t.Helper()
-	got, err := b.FinishImport(Short(b.t), &logv1.FinishImportRequest{Source: nightly, Finished: finished, Digest: []byte(digest)})
+	r := &logv1.FinishImportRequest{Source: nightly, StreamId: b.ledger.ID, Finished: finished, Digest: []byte(digest)}
+	got, err := b.FinishImport(Short(b.t), r)
 	if err != nil || got.Finished != wantFinished || string(got.Digest) != wantDigest {
 		b.t.Fatalf("got %v, %v; want %d with %q", got, err, wantFinished, wantDigest)
 	}
@@ -101,8 +102,8 @@ func TestImportInPartitions(t *testing.T) {
 		for _, r := range all {
 			described = append(described, r.Partition)
 			listed += uint64(len(r.Unfinished))
-			if r.Finished != finished {
-				t.Errorf("partition %d has finished %d, want %d", r.Partition, r.Finished, finished)
+			if r.Finished != finished || r.StreamId != b.ledger.ID {
+				t.Errorf("partition %d of stream %d has finished %d, want %d", r.Partition, r.StreamId, r.Finished, finished)
 			}
 		}
 		if err != nil || listed != count-finished || !slices.Equal(slices.Compact(described), []uint32{0, 1, 2}) {
@@ -118,8 +119,9 @@ func TestImportRefuses(t *testing.T) {
 	t.Parallel()
 	b := startBooks(t, 1)
 	for field, r := range map[string]*logv1.FinishImportRequest{
-		"source.name":    {Finished: 1, Digest: []byte("d")},
-		"source.subject": {Source: &logv1.Import{Name: "a", Subject: "ledger.*"}, Finished: 1, Digest: []byte("d")},
+		"stream_id":      {Source: nightly, Finished: 1, Digest: []byte("d")},
+		"source.name":    {StreamId: 1, Finished: 1, Digest: []byte("d")},
+		"source.subject": {Source: &logv1.Import{Name: "a", Subject: "ledger.*"}, StreamId: 1, Finished: 1, Digest: []byte("d")},
 		"finished":       {Source: nightly, Digest: []byte("d")},
 		"digest":         {Source: nightly, Finished: 1, Digest: make([]byte, wire.MaxDigest+1)},
 	} {
@@ -129,6 +131,11 @@ func TestImportRefuses(t *testing.T) {
 	}
 	_, err := b.getImport(&logv1.Import{Name: "a", Subject: "absent"})
 	wantRefusal(t, err, codes.NotFound, wire.CodeUnknownStream)
+
+	// A stream that was created again lacks the messages, so it must not take them for finished.
+	_, err = b.FinishImport(Short(t), &logv1.FinishImportRequest{Source: nightly, StreamId: b.ledger.ID + 1, Finished: 1, Digest: []byte("d")})
+	wantRefusal(t, err, codes.NotFound, wire.CodeUnknownStream)
+	b.store([]bool{false}, line(0, "a"))
 
 	elsewhere := line(0, "a")
 	elsewhere.Subject = "jobs"

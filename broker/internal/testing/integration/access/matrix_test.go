@@ -450,7 +450,7 @@ var grpcMatrix = map[string][]call{
 		return &logv1.GetImportRequest{Source: source}
 	}),
 	"tidewire.log.v1.LogService/FinishImport": importCalls(func(source *logv1.Import) proto.Message {
-		return &logv1.FinishImportRequest{Source: source, Finished: 1, Digest: []byte("d")}
+		return &logv1.FinishImportRequest{Source: source, StreamId: 1, Finished: 1, Digest: []byte("d")}
 	}),
 	"tidewire.log.v1.LogService/WatchNode": {{"", Clients, static(&logv1.WatchNodeRequest{})}},
 	"grpc.health.v1.Health/Check":          {{"", Clients, static(&healthpb.HealthCheckRequest{})}},
