@@ -151,6 +151,6 @@ func TestImportVerdictBeforeIDs(t *testing.T) {
 	s.commit(s.take(), 1)
 	wantDuplicates(t, s.offer(line(1)), DuplicateRecord{0, 0})
 	wantErr(t, s.offer(line(2)), ErrSourceConflict)
-	must(t, s.p.applySourceCommands(sources.Finish(sources.Key{Import: wire.IDOf("night")}, 1, nil)))
+	must(t, s.p.applySourceCommands(sources.Finish(sources.Key{Import: wire.IDOf("night")}, 1, nil, 0)))
 	wantErr(t, s.offer(line(2)), ErrSourceFinished)
 }

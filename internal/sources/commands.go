@@ -67,10 +67,11 @@ func (p Pin) outdatedBy(generation uint64) bool {
 	return p.Generation != 0 && p.Generation != generation
 }
 
-// Finish returns the command that raises Finished of an import.
-func Finish(k Key, finished uint64, digest []byte) []byte {
+// Finish returns the command that raises Finished of an import. end is where the partition ends: a finished record
+// may have had no pin, because its id had made it a duplicate.
+func Finish(k Key, finished uint64, digest []byte, end uint64) []byte {
 	b := binary.AppendUvarint(k.append([]byte{opFinish}), finished)
-	return appendString(b, string(digest))
+	return binary.AppendUvarint(appendString(b, string(digest)), end)
 }
 
 // Restore returns the command that adds a source from a backup, or more pins to it. end is the offset after the last
@@ -137,6 +138,7 @@ func (t *Table) finish(d *decoder) {
 	k := d.key()
 	finished := d.number()
 	digest := d.digest()
+	end := d.number()
 	if d.err != nil || !k.IsImport() {
 		return
 	}
@@ -144,6 +146,7 @@ func (t *Table) finish(d *decoder) {
 		t.unpin(s, func(p Pin) bool { return p.Sequence < finished })
 		s.Finished = finished
 		s.Digest = digest
+		s.End = max(s.End, end)
 	}
 }
 

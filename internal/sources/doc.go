@@ -27,7 +27,7 @@
 //	Commands  any number of:
 //	  1 release | Key | Before | Generation | ranges, each: Start, minus the end of the range before | Length
 //	  2 forget  | Key | Before
-//	  3 finish  | Key | Finished | Digest string
+//	  3 finish  | Key | Finished | Digest string | End
 //	  4 restore | Saved
 //
 // Commands never fail: one that does not fit the table changes nothing.

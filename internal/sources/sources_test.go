@@ -145,7 +145,7 @@ func TestImport(t *testing.T) {
 	p := &partition{t: t}
 	lines := importNamed("lines")
 	p.store(lines, 0, 1, 3) // line 2 is refused
-	p.apply(Finish(lines.Key, 2, []byte("two")), Finish(lines.Key, 1, []byte("one")))
+	p.apply(Finish(lines.Key, 2, []byte("two"), 0), Finish(lines.Key, 1, []byte("one"), 0))
 	p.want(lines, 1, Finished, Finished, New, Stored, New)
 	p.want(lines, 2, Finished, Finished, New, Conflict, New)
 	p.want(importNamed("other"), 1, New, New)
@@ -159,11 +159,11 @@ func TestImport(t *testing.T) {
 func TestFinishedImportsAreForgottenFirst(t *testing.T) {
 	p := &partition{t: t}
 	large, unfinished := importNamed("large"), importNamed("unfinished")
-	p.apply(Finish(large.Key, 1_000_000, nil))
+	p.apply(Finish(large.Key, 1_000_000, nil, 0))
 	p.store(unfinished, 0)
 	for i := range 3 * MaxImports {
 		p.store(importNamed(i), 0, 1)
-		p.apply(Finish(importNamed(i).Key, 2, nil))
+		p.apply(Finish(importNamed(i).Key, 2, nil, 0))
 		if n := len(p.imports.byKey); n > MaxImports || p.Limit(importNamed(i+1).Key) != 0 {
 			t.Fatalf("%d imports are too many", n)
 		}
@@ -196,7 +196,7 @@ func TestRestore(t *testing.T) {
 	p.store(early, 0)
 	p.store(workers, 0, 1)
 	p.store(late, 0)
-	p.apply(Finish(early.Key, 1, nil), Finish(late.Key, 1, nil))
+	p.apply(Finish(early.Key, 1, nil, 0), Finish(late.Key, 1, nil, 0))
 
 	restored := &partition{t: t, end: 2}
 	for _, s := range p.Save() {
@@ -208,10 +208,22 @@ func TestRestore(t *testing.T) {
 	restored.want(late, 1, New)
 }
 
+// The records of an import have no pins if their ids have made them duplicates.
+func TestRestoreOfImportWithoutPins(t *testing.T) {
+	p := &partition{t: t, end: 10}
+	lines := importNamed("lines")
+	p.apply(Finish(lines.Key, 10, nil, p.end))
+	for end, want := range map[uint64]Verdict{9: New, 10: Finished} {
+		restored := &partition{t: t, end: end}
+		restored.apply(Restore(p.Save()[0], end, 1000))
+		restored.want(lines, 1, want)
+	}
+}
+
 func sample(t testing.TB) *partition {
 	p := &partition{t: t, end: 40}
 	p.store(workers, 5, 300)
-	p.apply(Finish(importNamed("a").Key, 9, []byte("sum")))
+	p.apply(Finish(importNamed("a").Key, 9, []byte("sum"), 0))
 	return p
 }
 
@@ -223,7 +235,7 @@ func TestGoldenBytes(t *testing.T) {
 			"02ca978112ca1bbdcafac231b39a23dc4d" + "09" + "0373756d" + "000000": p.Append(nil),
 		"01" + key + "2a07" + "010006": p.Release(workers.Key, Progress{Generation: 7, Ended: offsets.Set{span(0, 6)}}, 42)[0],
 		"02" + key + "2a":              p.Release(workers.Key, Progress{}, 42)[0],
-		"03" + key + "090178":          Finish(workers.Key, 9, []byte("x")),
+		"03" + key + "09017805":        Finish(workers.Key, 9, []byte("x"), 5),
 		"01" + key + "07" + "01" + "030005" + "0100000000000000": (&Marks{
 			Sources: []Ref{workers}, Records: []Mark{{Record: 3, Sequence: 5, Tag: 1}}}).Append(nil),
 	} {
@@ -239,7 +251,7 @@ func FuzzDecoders(f *testing.F) {
 	f.Add(p.Append(nil))
 	f.Add(p.Save()[0].Append(nil))
 	f.Add(Restore(p.Save()[0], 41, 1000))
-	f.Add(Finish(importNamed("a").Key, 10, nil))
+	f.Add(Finish(importNamed("a").Key, 10, nil, 0))
 	f.Add(p.Release(workers.Key, Progress{Generation: 8, Ended: offsets.Of(5)}, 42)[0])
 	f.Add((&Marks{Sources: []Ref{workers}, Records: []Mark{{Record: 3, Sequence: 5}}}).Append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {

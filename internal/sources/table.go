@@ -54,7 +54,7 @@ type State struct {
 	Key
 	Finished uint64 // no pin at or above this sequence was ever released
 	Digest   string // of an import: what its client has stored with Finished
-	End      uint64 // the offset after the newest record of the source
+	End      uint64 // no record of the source is at or above this offset
 	Restored int64  // when the source came from a backup, Unix ms; 0: it did not
 }
 

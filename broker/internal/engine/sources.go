@@ -189,7 +189,7 @@ func (c *Caller) Import(ctx context.Context, m *wire.Import) (answer wire.Import
 	if err := cmp.Or(en.writable(part), en.LatestOf(part).RefusesRecords()); err != nil {
 		return answer, err
 	}
-	err = part.Raft.ChangeSources(sources.Finish(key, m.Finished, m.Digest))
+	err = part.Raft.ChangeSources(sources.Finish(key, m.Finished, m.Digest, part.High()))
 	part.Raft.ReadSources(read)
 	return answer, err
 }
