@@ -186,3 +186,18 @@ func (p *Partition) ReadSources(read func(*sources.Table)) {
 	defer p.mu.Unlock()
 	read(&p.state.sources)
 }
+
+// SourcesPage returns what sources.Table.Page does, and the offset after the records that this replica has applied.
+func (p *Partition) SourcesPage(after *sources.Saved) (page sources.Page, more bool, end storage.Offset) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	page, more = p.state.sources.Page(after)
+	return page, more, p.state.end
+}
+
+// Pins returns what sources.Table.Pins does.
+func (p *Partition) Pins() (ofConsumers, ofImports int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.state.sources.Pins()
+}

@@ -23,6 +23,7 @@ import (
 	"github.com/tidewire/tidewire/internal/backup/keycopy"
 	"github.com/tidewire/tidewire/internal/backup/objects"
 	"github.com/tidewire/tidewire/internal/network/link"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -71,6 +72,11 @@ type Creation struct {
 	Marks func(context.Context) (map[uint64][]Partition, error)
 	// Compacted returns the IDs of the streams that are compacted now. nil: no stream becomes compacted meanwhile.
 	Compacted func(context.Context) ([]uint64, error)
+
+	// Sources returns a page of the sources of a partition, as SaveSources of the admin API does. nil: there are none.
+	Sources func(context.Context, *adminv1.SaveSourcesRequest) (*adminv1.SaveSourcesResponse, error)
+	// SourcesSaved is called when the backup has the sources up to the first marks. It may be nil.
+	SourcesSaved func()
 
 	Full     bool // use no records of earlier backups
 	Parallel int  // partitions that are read at a time; default 4, each with about twice ChunkBytes of memory
@@ -127,6 +133,12 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 			})
 		}
 	}
+	if err := each(ctx, 4*c.Parallel, jobs, (*job).saveSources); err != nil {
+		return nil, err
+	}
+	if c.SourcesSaved != nil {
+		c.SourcesSaved()
+	}
 	if err := each(ctx, 4*c.Parallel, jobs, (*job).reuse); err != nil {
 		return nil, err
 	}
@@ -136,7 +148,10 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 	if err := shared.readConsumed(ctx, jobs); err != nil {
 		return nil, err
 	}
-	if err := shared.readAll(ctx, jobs); err != nil {
+	if err := shared.readAll(ctx, slices.Clone(jobs)); err != nil {
+		return nil, err
+	}
+	if err := shared.saveLaterSources(ctx, jobs); err != nil {
 		return nil, err
 	}
 	if err := c.checkNotCompacted(ctx); err != nil {
@@ -288,6 +303,8 @@ type job struct {
 	part   *Partition // the partition's entry in the new manifest; its End is the mark
 	prefix string     // of the names of its chunks
 	from   uint64     // the first offset to read
+
+	sourcesEnd uint64 // the mark when the sources were saved
 
 	overtaken bool // a compacted partition has lost its oldest records before the job could read them
 	toEnd     bool // the next read first raises the mark to the current end of the partition

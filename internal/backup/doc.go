@@ -7,6 +7,8 @@
 //	records/CLUSTER/STREAM/PARTITION/FIRST-END-SUM
 //		a chunk: records of one partition (package archive). The name has the offsets [FIRST, END), with 20 digits,
 //		and the first 32 digits of the SHA-256 of the object
+//	sources/CLUSTER/STREAM/PARTITION/SUM
+//		a page of the sources of one partition (sources.Page). SUM is as for a chunk
 //	lock
 //		exists while a command changes the store
 //	lock-SUM-ROUND
@@ -22,6 +24,10 @@
 // that no manifest names.
 //
 // The manifest has the consumers. They were saved before the marks, so they are never ahead of the records.
+//
+// The sources are saved after the marks, so they cover the records. If they have imports, the mark moves to where the
+// partition ended at that time. Sources do not raise the format of a manifest: a version that does not know them
+// restores the backup without them, and leaves their objects alone.
 //
 // Objects never change, and a manifest has the checksum of each. The ids of clusters and streams are never reused,
 // so a stream that was deleted and recreated begins with objects of its own.

@@ -20,6 +20,7 @@ const (
 	largeFormat    = 3 // of a manifest with a Large chunk, which an older version would call corrupt
 	manifestPrefix = "backups/"
 	recordsPrefix  = "records/"
+	sourcesPrefix  = "sources/"
 	maxManifest    = 1 << 30
 	idLayout       = "20060102T150405Z"
 )
@@ -97,6 +98,8 @@ type Partition struct {
 	Lost   []Range `json:"lost,omitempty"` // the cluster has no good copy of these records
 
 	Consumers []Consumer `json:"consumers,omitempty"`
+	// Sources has what the partition remembers of imports and of the results of unfinished jobs.
+	Sources []SourcePage `json:"sources,omitempty"`
 	// Removals is the count that SavePartition of the admin API gave. It is like Stream.Removals, but also covers
 	// erasures.
 	Removals uint64 `json:"removals,omitempty"`

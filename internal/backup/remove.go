@@ -12,12 +12,12 @@ import (
 const (
 	// parallelDeletes is how many objects Remove deletes at once.
 	parallelDeletes = 16
-	// chunkNameSlashes is the number of slashes in the name of a chunk. Remove leaves other objects alone.
-	chunkNameSlashes = 4
+	// partNameSlashes is the number of slashes in the name of a part. Remove leaves other objects alone.
+	partNameSlashes = 4
 )
 
-// Remove deletes the backups with these ids, and all chunks that no remaining backup needs, including those of
-// interrupted backups. It returns the size of those chunks. The caller must hold the repository's lock.
+// Remove deletes the backups with these ids, and all parts that no remaining backup needs, including those of
+// interrupted backups. It returns the size of those parts. The caller must hold the repository's lock.
 //
 // It first deletes the manifests. So if it is interrupted, no backup is damaged, and the next call deletes the rest.
 func Remove(ctx context.Context, store objects.Store, ids ...string) (bytes int64, err error) {
@@ -35,8 +35,8 @@ func Remove(ctx context.Context, store objects.Store, ids ...string) (bytes int6
 			return 0, fmt.Errorf(
 				"nothing was removed, because backup %s cannot be read, and may need the same records: %w", id, err)
 		}
-		for _, p := range m.parts() {
-			needed[p.chunk.name(p.prefix)] = true
+		for _, p := range m.allParts() {
+			needed[p.name()] = true
 		}
 	}
 	for _, id := range ids {
@@ -45,13 +45,15 @@ func Remove(ctx context.Context, store objects.Store, ids ...string) (bytes int6
 		}
 	}
 	var unneeded []objects.Info
-	for info, err := range store.List(ctx, recordsPrefix, "") {
-		if err != nil {
-			return 0, err
-		}
-		if !needed[info.Name] && strings.Count(info.Name, "/") == chunkNameSlashes {
-			unneeded = append(unneeded, info)
-			bytes += info.Size
+	for _, prefix := range []string{recordsPrefix, sourcesPrefix} {
+		for info, err := range store.List(ctx, prefix, "") {
+			if err != nil {
+				return 0, err
+			}
+			if !needed[info.Name] && strings.Count(info.Name, "/") == partNameSlashes {
+				unneeded = append(unneeded, info)
+				bytes += info.Size
+			}
 		}
 	}
 	return bytes, each(ctx, parallelDeletes, unneeded, func(o objects.Info, ctx context.Context) error {

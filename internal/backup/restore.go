@@ -63,6 +63,8 @@ type Restoration struct {
 	Until    time.Time
 	Parallel int       // partitions at a time; default 4
 	Progress *Progress // counts records; may be nil
+
+	ends []uint64 // of the restored partitions; set by Restore
 }
 
 // ErrOtherRecords means that a stream that is being restored has records that are not those of the backup.
@@ -104,7 +106,9 @@ func (r *Restoration) Restore(ctx context.Context, store objects.Store) (records
 		}
 	}
 	err = each(ctx, r.Parallel, jobs, (*partitionRestore).run)
-	for _, j := range jobs {
+	r.ends = make([]uint64, len(jobs))
+	for n, j := range jobs {
+		r.ends[n] = j.targetEnd
 		records += j.records
 	}
 	return records, err
@@ -187,15 +191,9 @@ func (r *partitionRestore) setBounds(ctx context.Context, start, end uint64) (ui
 // time is not before until, in Unix ms; complete is then false.
 func (r *partitionRestore) sendChunk(ctx context.Context, c *Chunk, until uint64) (complete bool, err error) {
 	p := part{stream: r.Stream.Name, partition: r.number, prefix: r.prefix, chunk: c}
-	b, err := objects.ReadAll(ctx, r.store, c.name(r.prefix), c.Bytes)
-	if errors.Is(err, objects.ErrNotFound) {
-		return false, p.fault("missing")
-	}
+	b, err := p.read(ctx, r.store)
 	if err != nil {
 		return false, err
-	}
-	if sum := sha256.Sum256(b); sumOf(sum[:]) != c.Sum {
-		return false, p.fault("changed: its checksum is wrong")
 	}
 	a, err := archive.Open(bytes.NewReader(b), int64(len(b)))
 	if err != nil {

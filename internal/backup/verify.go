@@ -18,34 +18,90 @@ type Fault struct {
 	Partition int    `json:"partition" doc:"number of the partition"`
 	First     uint64 `json:"first" doc:"first offset of the part"`
 	End       uint64 `json:"end" doc:"offset after the last one of the part"`
+	Sources   bool   `json:"sources,omitempty" doc:"the part has sources and no records, so it has no offsets"`
 	Object    string `json:"object" doc:"name of the object in the repository"`
 	Why       string `json:"why" doc:"what is wrong with it"`
 }
 
 func (f *Fault) Error() string {
+	if f.Sources {
+		return fmt.Sprintf("stream %s, partition %d, sources: %s is %s", f.Stream, f.Partition, f.Object, f.Why)
+	}
 	return fmt.Sprintf("stream %s, partition %d, offsets %d to %d: %s is %s",
 		f.Stream, f.Partition, f.First, f.End-1, f.Object, f.Why)
 }
 
 func (f *Fault) Unwrap() error { return ErrDamaged }
 
-// part is one chunk of records in a backup, with the partition that it belongs to.
+// part is one object of a backup, with the partition that it belongs to. It has either a chunk or sources.
 type part struct {
 	stream    string
 	partition int
 	prefix    string
 	chunk     *Chunk
+	sources   *SourcePage
+}
+
+// name returns the name of the object.
+func (p *part) name() string {
+	if p.sources != nil {
+		return p.prefix + p.sources.Sum
+	}
+	return p.chunk.name(p.prefix)
+}
+
+func (p *part) size() int64 {
+	if p.sources != nil {
+		return p.sources.Bytes
+	}
+	return p.chunk.Bytes
+}
+
+func (p *part) sum() string {
+	if p.sources != nil {
+		return p.sources.Sum
+	}
+	return p.chunk.Sum
 }
 
 func (p *part) fault(why string) *Fault {
-	return &Fault{
-		Stream:    p.stream,
-		Partition: p.partition,
-		First:     p.chunk.First,
-		End:       p.chunk.End,
-		Object:    p.chunk.name(p.prefix),
-		Why:       why,
+	f := &Fault{Stream: p.stream, Partition: p.partition, Sources: p.sources != nil, Object: p.name(), Why: why}
+	if p.chunk != nil {
+		f.First = p.chunk.First
+		f.End = p.chunk.End
 	}
+	return f
+}
+
+// read returns the bytes of the object. The error is a *Fault if it is missing or was changed.
+func (p *part) read(ctx context.Context, store objects.Store) ([]byte, error) {
+	r, err := store.Get(ctx, p.name(), 0, p.size()+1) // one more byte shows that it has grown
+	if errors.Is(err, objects.ErrNotFound) {
+		return nil, p.fault("missing")
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	b, err := io.ReadAll(r)
+	if err != nil {
+		return nil, err
+	}
+	if sum := sha256.Sum256(b); sumOf(sum[:]) != p.sum() {
+		return nil, p.fault("changed: its checksum is wrong")
+	}
+	return b, nil
+}
+
+// allParts returns all objects of a backup: those with records, and those with sources.
+func (m *Manifest) allParts() []part {
+	all := m.parts()
+	for i := range m.Streams {
+		for n := range m.Streams[i].Partitions {
+			all = append(all, m.sourceParts(&m.Streams[i], n)...)
+		}
+	}
+	return all
 }
 
 // parts returns all objects with records of a backup.
@@ -77,10 +133,10 @@ func (m *Manifest) Verify(
 	if progress == nil {
 		progress = new(Progress)
 	}
-	parts := m.parts()
+	parts := m.allParts()
 	total := int64(0)
 	for _, p := range parts {
-		total += p.chunk.Bytes
+		total += p.size()
 	}
 	progress.Total.Store(total)
 	var mu sync.Mutex
@@ -90,26 +146,24 @@ func (m *Manifest) Verify(
 		faults = append(faults, *p.fault(why))
 	}
 	sizes := map[string]int64{}
-	for i := range m.Streams {
-		for n := range m.Streams[i].Partitions {
-			if len(m.Streams[i].Partitions[n].Chunks) == 0 {
-				continue
-			}
-			listed, err := sizesOf(ctx, store, partitionPrefix(m.Cluster, m.Streams[i].ID, n))
-			if err != nil {
-				return nil, err
-			}
-			maps.Copy(sizes, listed)
+	for i, p := range parts {
+		if i > 0 && p.prefix == parts[i-1].prefix {
+			continue
 		}
+		listed, err := sizesOf(ctx, store, p.prefix)
+		if err != nil {
+			return nil, err
+		}
+		maps.Copy(sizes, listed)
 	}
 	var rightSize []*part
 	for i := range parts {
 		p := &parts[i]
-		switch size, ok := sizes[p.chunk.name(p.prefix)]; {
+		switch size, ok := sizes[p.name()]; {
 		case !ok:
 			addFault(p, "missing")
-		case size != p.chunk.Bytes:
-			addFault(p, fmt.Sprintf("changed: it has %d bytes, not %d", size, p.chunk.Bytes))
+		case size != p.size():
+			addFault(p, fmt.Sprintf("changed: it has %d bytes, not %d", size, p.size()))
 		default:
 			rightSize = append(rightSize, p)
 		}
@@ -120,7 +174,7 @@ func (m *Manifest) Verify(
 	return faults, each(ctx, parallelChecksums, rightSize, func(p *part, ctx context.Context) error {
 		hash := sha256.New()
 		err := func() error {
-			r, err := store.Get(ctx, p.chunk.name(p.prefix), 0, -1)
+			r, err := store.Get(ctx, p.name(), 0, -1)
 			if err != nil {
 				return err
 			}
@@ -133,7 +187,7 @@ func (m *Manifest) Verify(
 			addFault(p, "missing")
 		case err != nil:
 			return err
-		case sumOf(hash.Sum(nil)) != p.chunk.Sum:
+		case sumOf(hash.Sum(nil)) != p.sum():
 			addFault(p, "changed: its checksum is wrong")
 		}
 		return nil

@@ -2,6 +2,7 @@ package sources
 
 import (
 	"encoding/binary"
+	"math"
 
 	"github.com/tidewire/tidewire/internal/record/offsets"
 )
@@ -77,17 +78,14 @@ func Finish(k Key, finished uint64, digest []byte, end uint64) []byte {
 // Restore returns the command that adds a source from a backup, or more pins to it. end is the offset after the last
 // record that was restored, and now the time in Unix ms.
 func Restore(s Saved, end uint64, now int64) []byte {
-	if s.End > end && s.IsImport() { // some of the finished records are missing
-		s.Finished = 0
-		s.Digest = ""
-	}
+	s = s.Without(end, math.MaxUint64)
 	s.End = min(s.End, end)
 	s.Restored = now
 	var pins []Pin
 	for _, p := range s.Pins {
 		p.Generation = 0
 		repeated := len(pins) > 0 && !pins[len(pins)-1].before(&p)
-		if p.Offset < end && !repeated {
+		if !repeated {
 			pins = append(pins, p)
 		}
 	}
@@ -112,7 +110,7 @@ func (t *Table) Apply(commands []byte) error {
 			t.finish(&d)
 		case opRestore:
 			if saved := d.saved(); d.err == nil {
-				t.restore(&saved)
+				t.restoreCopy(&saved)
 			}
 		default:
 			d.fail("command %d", op)
@@ -161,5 +159,13 @@ func (t *Table) restore(saved *Saved) {
 	s.Restored = saved.Restored
 	for _, p := range saved.Pins {
 		t.pin(s, p)
+	}
+}
+
+// restoreCopy adds a source from a backup. An earlier item of an import may have pins that a later one has finished.
+func (t *Table) restoreCopy(saved *Saved) {
+	t.restore(saved)
+	if s := t.find(saved.Key); s.IsImport() {
+		t.unpin(s, func(p Pin) bool { return p.Sequence < s.Finished })
 	}
 }

@@ -24,6 +24,7 @@
 //	Saved     Key | Finished | Digest string | End | Restored, Unix ms | pins, each: Sequence, minus that of the pin
 //	          before | Tag | Generation | Offset
 //	Table     a list of Saved, from the source that has been unused longest
+//	Page      a list of Saved, by their keys
 //	Commands  any number of:
 //	  1 release | Key | Before | Generation | ranges, each: Start, minus the end of the range before | Length
 //	  2 forget  | Key | Before

@@ -131,6 +131,9 @@ func (t *Table) unpin(s *source, goes func(Pin) bool) {
 // Empty reports whether the table has no source.
 func (t *Table) Empty() bool { return len(t.consumers.byKey)+len(t.imports.byKey) == 0 }
 
+// Pins returns how many pins all consumers have, and how many all imports.
+func (t *Table) Pins() (ofConsumers, ofImports int) { return t.consumers.pins, t.imports.pins }
+
 // Has reports whether the table has a source.
 func (t *Table) Has(k Key) bool { return t.find(k) != nil }
 

@@ -51,6 +51,7 @@ type Consumers struct {
 	stalledSince    atomic.Pointer[time.Time] // see WatchProgress
 	idleKafkaGroups idleGroups
 	sourceWatch     sourceWatch
+	sourceHolds     sourceHolds
 	redriving       sync.Map // the partitions in which a redrive runs
 
 	// The lag metrics, as WatchBacklogs has last counted them.
@@ -68,6 +69,7 @@ func New(nodeEnv *env.Env, ps *peer.Peers, rs *replica.Replicas) *Consumers {
 	cs.sourceWatch.known = make(map[sources.Key]*watchedSource)
 	cs.sourceWatch.releasing = make(map[*replica.Partition]bool)
 	peer.Handle(cs.peers, peer.AskEnded, cs.endedHere)
+	peer.Handle(cs.peers, peer.AskHoldSources, cs.holdHere)
 	peer.Handle(cs.peers, peer.AskConsumers, cs.consumersAndLeads)
 	peer.Handle(cs.peers, peer.AskOffsets, cs.offsetsHere)
 	peer.Handle(cs.peers, peer.AskRedrive, cs.redriveHere)

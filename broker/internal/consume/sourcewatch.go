@@ -79,6 +79,7 @@ func (cs *Consumers) WatchSources() {
 // releaseSources starts the releases that earlier queries allow, and returns the sources of the partitions that this
 // node leads.
 func (cs *Consumers) releaseSources() (uses map[sources.Key][]sourceUse) {
+	heldPins := 0
 	for _, part := range cs.replicas.Partitions.All() {
 		if part.Gone.Load() || part.Stream().HoldsCopies() { // the consumers of copies do not run here
 			continue
@@ -90,7 +91,7 @@ func (cs *Consumers) releaseSources() (uses map[sources.Key][]sourceUse) {
 			}
 			uses[in.Key] = append(uses[in.Key], sourceUse{Input: in, part: part})
 		}
-		if len(inputs) > 0 {
+		if len(inputs) > 0 && !cs.sourceHolds.keeps(part.Stream().ID, inputs, &heldPins, time.Now()) {
 			cs.release(part)
 		}
 	}

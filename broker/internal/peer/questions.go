@@ -65,6 +65,14 @@ const (
 	AskRestoreConsumer Question = 28 // a partition and a consumer; why it was refused, or null
 )
 
+// The questions for copies of sources, and for the preview of more partitions.
+const (
+	AskHoldSources    Question = 130 // consume.SourceHold; at its end, whether the node has kept it
+	AskSaveSources    Question = 131 // a partition and a cursor; its sources after that
+	AskRestoreSources Question = 132 // a partition and sources; whether it has refused or left out any
+	AskUnfinishedWork Question = 133 // a stream's id; the sources with pins in the partitions that the node leads
+)
+
 // The questions for mirrors.
 const (
 	AskMirrorConsumers Question = 90 // a partition and consumers of its source; what has become of them

@@ -36,6 +36,10 @@ var actions = map[string]auth.Action{
 	"/tidewire.admin.v1.BackupService/ListCopies":      auth.Describe,     // and the permission to erase
 	"/tidewire.admin.v1.BackupService/ForgetCopy":      auth.EraseRecords,
 
+	"/tidewire.admin.v1.SourceService/HoldSources":    auth.DescribeNode, // of the streams that the caller may read
+	"/tidewire.admin.v1.SourceService/SaveSources":    auth.Describe,     // and the permission to read
+	"/tidewire.admin.v1.SourceService/RestoreSources": auth.CreateStream, // and the permissions that the consumers need
+
 	// The calls for several streams ask for the permissions in each.
 	"/tidewire.admin.v1.MirrorService/SaveConsumers":   auth.DescribeNode,
 	"/tidewire.admin.v1.MirrorService/MirrorConsumers": auth.DescribeNode,

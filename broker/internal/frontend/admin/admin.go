@@ -92,6 +92,7 @@ type Server struct {
 	adminv1.UnsafeAccessServiceServer
 	adminv1.UnsafeQuotaServiceServer
 	adminv1.UnsafeBackupServiceServer
+	adminv1.UnsafeSourceServiceServer
 	adminv1.UnsafeMirrorServiceServer
 
 	env       *env.Env
@@ -170,6 +171,7 @@ func New(p Parts) *Server {
 		adminv1.AccessService_ServiceDesc,
 		adminv1.QuotaService_ServiceDesc,
 		adminv1.BackupService_ServiceDesc,
+		adminv1.SourceService_ServiceDesc,
 		adminv1.MirrorService_ServiceDesc,
 	}
 	for _, service := range adminServices {

@@ -423,6 +423,9 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 		work.Leaderships = 0
 		out.Work = workToProto(work)
 	}
+	if old := s.state().Stream(in.Name); r.ValidateOnly && old != nil && int(st.Partitions) > len(old.Partitions) {
+		out.UnfinishedWork = s.unfinishedWork(ctx, old)
+	}
 	return out, nil
 }
 

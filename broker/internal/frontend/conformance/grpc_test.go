@@ -45,6 +45,7 @@ var grpcDoor = &adapter[*rpc]{
 			"they concern rules and tokens":                  "ListRules AddRule RemoveRule Explain WhoAmI CreateToken ListTokens RevokeToken RevokeCertificate ListRevocations",
 			"they concern the autopilot":                     "GetAutopilot SetAutopilot",
 			"they concern backups":                           "SavePartition RestoreConsumer AddCopy ListCopies ForgetCopy",
+			"they concern the sources in backups":            "HoldSources SaveSources RestoreSources",
 			"they concern standby clusters":                  "SaveConsumers MirrorConsumers ReportMirrors SettleStream",
 			"it concerns the data format":                    "UpgradeCluster",
 			"they concern the progress of an import":         "GetImport FinishImport",

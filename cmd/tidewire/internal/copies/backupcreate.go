@@ -111,9 +111,16 @@ func createBackup(
 		return out, err
 	}
 	defer cl.Close()
+	admin := &clusterAdmin{cn: cn}
+	defer admin.close()
 	note := noter(a, &out.Notes)
 	err = withLock(ctx, a, store, func(ctx context.Context) error {
 		began := time.Now()
+		endHold, err := holdSources(ctx, cn, f.streams, note)
+		if err != nil {
+			return err
+		}
+		defer endHold()
 		consumers := make(savedPartitions)
 		visible, names, err := listAndSaveConsumers(ctx, cn, f.streams, consumers, note)
 		if err != nil {
@@ -174,6 +181,9 @@ func createBackup(
 			Progress:    &progress,
 			Compacted:   compactedLister(cn),
 			Marks:       marksRefresher(cn, cl, visible, names, streams, note),
+
+			Sources:      admin.saveSources,
+			SourcesSaved: endHold,
 		}
 		got, err := creation.Create(ctx, store)
 		bar.Stop()

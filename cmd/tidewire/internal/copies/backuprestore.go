@@ -135,8 +135,8 @@ func (f *restoreFlags) check(a *cli.App) error {
 }
 
 // restore restores the backup id from the repository at address. For each stream, it creates the stream closed to
-// clients, and restores its records and consumers. Then it opens all streams, and with --access restores the access
-// settings.
+// clients, and restores its records and consumers. Then it restores the sources, opens all streams, and with --access
+// restores the access settings.
 func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restoreFlags) (out restoredJSON, err error) {
 	a := cn.App
 	began := time.Now()
@@ -194,6 +194,7 @@ func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restor
 	})
 	defer bar.Stop()
 	sealed := make(map[string]bool) // the streams to seal at the end
+	var restorations []*backup.Restoration
 	for i := range streams {
 		st := &streams[i]
 		restored, err := t.create(ctx, m, st, f, plans[i].complete, note)
@@ -203,7 +204,7 @@ func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restor
 		sealed[restored.Name] = restored.Sealed
 		// Tell the cluster that the repository has a copy of the stream, so that an erasure can name it.
 		addCopies(ctx, cn, "backup", store.String(), noteText, restored.Id)
-		r := backup.Restoration{
+		r := &backup.Restoration{
 			Manifest: m,
 			Stream:   st,
 			Target:   t,
@@ -231,12 +232,16 @@ func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restor
 		if err := t.restoreConsumers(ctx, restored, plans[i], f.parallel, note); err != nil {
 			return out, err
 		}
+		restorations = append(restorations, r)
 		out.Streams = append(out.Streams, restoredStreamJSON{
 			Name:      restored.Name,
 			From:      st.Name,
 			Records:   records,
 			Consumers: len(plans[i].names),
 		})
+	}
+	if err := t.restoreSources(ctx, store, restorations, note); err != nil {
+		return out, err
 	}
 	// The streams open only when all are complete, because an open stream would keep the same command from continuing.
 	// For the same reason, Ctrl-C does not end this loop.

@@ -323,6 +323,18 @@ var grpcMatrix = map[string][]call{
 	}}, {"another", Admins, func(m *Matrix) proto.Message {
 		return &adminv1.RestoreConsumerRequest{Id: m.Node.Catalog.State().Stream("secret").ID}
 	}}},
+	// It leaves out the streams that the caller may not read.
+	"tidewire.admin.v1.SourceService/HoldSources": {{"", Clients, static(&adminv1.HoldSourcesRequest{HoldId: "a", End: true})}},
+	"tidewire.admin.v1.SourceService/SaveSources": {{"", Subscribers, func(m *Matrix) proto.Message {
+		return &adminv1.SaveSourcesRequest{Id: m.Node.Catalog.State().Stream("orders").ID}
+	}}, {"another", Admins, func(m *Matrix) proto.Message {
+		return &adminv1.SaveSourcesRequest{Id: m.Node.Catalog.State().Stream("secret").ID}
+	}}},
+	"tidewire.admin.v1.SourceService/RestoreSources": {{"", Creators, func(m *Matrix) proto.Message {
+		return &adminv1.RestoreSourcesRequest{Id: m.Fresh().ID}
+	}}, {"another", Admins, func(m *Matrix) proto.Message {
+		return &adminv1.RestoreSourcesRequest{Id: m.Node.Catalog.State().Stream("secret").ID}
+	}}},
 	// These two answer for each partition; see TestMirrorCallsCheckEachStream.
 	"tidewire.admin.v1.MirrorService/SaveConsumers":   {{"", Clients, static(&adminv1.SaveConsumersRequest{})}},
 	"tidewire.admin.v1.MirrorService/MirrorConsumers": {{"", Clients, static(&adminv1.MirrorConsumersRequest{})}},
