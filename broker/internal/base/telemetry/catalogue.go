@@ -123,6 +123,10 @@ var (
 		"budget")
 	memoryLimit = define("tidewire_memory_limit_bytes", gauge, "bytes", "The limit of each budget of memory.", "budget")
 
+	unfinishedRecords = define("tidewire_unfinished_records", gauge, "records",
+		"Records that the node's replicas remember because their work is unfinished, by source. Each needs about 40 bytes of memory. consumer: results of Forward. import: lines of pub --id.",
+		"source")
+
 	diskFree = define("tidewire_disk_free_bytes", gauge, "bytes",
 		"Bytes free for this process on the file system of the data directory.")
 	diskTotal = define("tidewire_disk_size_bytes", gauge, "bytes",

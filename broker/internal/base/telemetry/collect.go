@@ -179,6 +179,8 @@ func (c *collector) collectState(emit emitter, s *State) {
 		emit(memoryUsed, float64(b.Used), b.Name)
 		emit(memoryLimit, float64(b.Limit), b.Name)
 	}
+	emit(unfinishedRecords, float64(s.UnfinishedResults), "consumer")
+	emit(unfinishedRecords, float64(s.UnfinishedLines), "import")
 	emit(diskFree, float64(s.DiskFree))
 	emit(diskTotal, float64(s.DiskTotal))
 	emit(diskFloor, float64(s.DiskFloor))

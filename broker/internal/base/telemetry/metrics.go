@@ -54,6 +54,8 @@ type State struct {
 	Certificates                                []Certificate
 	Memory                                      []Budget
 
+	UnfinishedResults, UnfinishedLines int // the pins of consumers and of imports (package sources)
+
 	DiskFree, DiskTotal, DiskFloor int64
 	DiskFull                       bool
 	LogBytes, PoolBytes            int64

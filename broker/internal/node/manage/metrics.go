@@ -182,6 +182,9 @@ func (mg *Manager) Measure() telemetry.State {
 		s.Groups++
 		s.LogBytes += b.Bytes
 		s.LogSegments += b.Segments
+		results, lines := p.Raft.Pins()
+		s.UnfinishedResults += results
+		s.UnfinishedLines += lines
 		s.CommitLag = max(s.CommitLag, p.Raft.Group().CommitLag())
 		if p.Raft.IsLeader() {
 			s.Leaders++
