@@ -11,6 +11,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -132,5 +133,21 @@ func TestBackupsWhileFormatIsHeld(t *testing.T) {
 	held.says("backup create "+store, "5 records in 2 streams")
 	if newestBackup(store).Stream("ledger").HasSources() {
 		t.Error("the cluster has sources")
+	}
+}
+
+func TestMorePartitionsPreviewNamesSources(t *testing.T) {
+	t.Parallel()
+	b := halfDone(t)
+	words := []string{"consumers with unfinished jobs: workers", "1 unfinished import", "To avoid that"}
+	b.refuses(problem.ExitUsage, "stream edit ledger --partitions 2", words...)
+	r := b.typing("streams: {ledger: {partitions: 2}}").run(applying()...)
+	for _, w := range words {
+		if !strings.Contains(r.out+r.err, w) {
+			t.Errorf("apply: %+v; want %q", r, w)
+		}
+	}
+	if r := b.run("stream", "edit", "jobs", "--partitions", "2", "--yes"); r.code != 0 || strings.Contains(r.err, "unfinished") {
+		t.Errorf("a stream without sources: %+v", r)
 	}
 }

@@ -13,8 +13,8 @@ import (
 )
 
 // Dangers returns warnings, one a line, for a change of a stream from now to next. Estimate covers lower retention
-// limits. next is the whole stream, mask names the fields that change, and work is the replicas that have to move.
-func Dangers(now, next *adminv1.Stream, mask *fieldmaskpb.FieldMask, work *adminv1.Work) string {
+// limits. next is the whole stream, mask names the fields that change, and preview is the answer to validate_only.
+func Dangers(now, next *adminv1.Stream, mask *fieldmaskpb.FieldMask, preview *adminv1.UpdateStreamResponse) string {
 	var b strings.Builder
 	if Thins(now, next) {
 		fmt.Fprintf(&b, "It keeps only %s, and permanently deletes the older ones.\n", NewestOfKey(next.KeepLatest))
@@ -30,14 +30,16 @@ func Dangers(now, next *adminv1.Stream, mask *fieldmaskpb.FieldMask, work *admin
 	if next.Sealed && !now.Sealed {
 		b.WriteString("It will never take a record again.\n")
 	}
-	if text, danger := Spread(now, next, mask, work); danger {
+	if text, danger := Spread(now, next, mask, preview); danger {
 		b.WriteString(text)
 	}
 	return b.String()
 }
 
 // Spread describes a change of the numbers of replicas and partitions, and reports whether it deserves a warning.
-func Spread(now, next *adminv1.Stream, mask *fieldmaskpb.FieldMask, work *adminv1.Work) (text string, danger bool) {
+func Spread(
+	now, next *adminv1.Stream, mask *fieldmaskpb.FieldMask, preview *adminv1.UpdateStreamResponse,
+) (text string, danger bool) {
 	var b strings.Builder
 	if slices.Contains(mask.GetPaths(), "replicas") {
 		if next.Replicas == now.Replicas {
@@ -47,7 +49,7 @@ func Spread(now, next *adminv1.Stream, mask *fieldmaskpb.FieldMask, work *adminv
 			fmt.Fprintf(&b, "stream %s gets %s of each partition instead of %d",
 				now.Name, prose.Plural(next.Replicas, "replica"), now.Replicas)
 		}
-		if work.GetReplicas() > 0 {
+		if work := preview.GetWork(); work.GetReplicas() > 0 {
 			fmt.Fprintf(&b, ": the nodes copy %s", Copies(work.Replicas, work.Bytes))
 		}
 		b.WriteString("\n")
@@ -79,8 +81,39 @@ func Spread(now, next *adminv1.Stream, mask *fieldmaskpb.FieldMask, work *adminv
 				"A key can belong to another partition from now on. Its old and new records are then in two partitions,\n" +
 					"and a reader can get the new ones first. Within a partition, the order is kept.\n")
 		}
+		if warning := repeats(preview.GetUnfinishedWork()); warning != "" {
+			danger = true
+			b.WriteString(warning)
+		}
 	}
 	return b.String(), danger
+}
+
+// repeats warns of the work that can store a record twice in a stream with more partitions. It returns "" for none.
+func repeats(work *adminv1.UnfinishedWork) string {
+	var lines, steps []string
+	if names := work.GetConsumers(); len(names) > 0 {
+		lines = append(lines, "consumers with unfinished jobs: "+prose.Printable(prose.SomeNames(names)))
+	}
+	if hidden := work.GetHiddenConsumers(); hidden > 0 {
+		lines = append(lines, prose.Plural(hidden, "consumer")+" with unfinished jobs that you may not see")
+	}
+	if len(lines) > 0 {
+		steps = append(steps, "let the consumers finish these jobs, also the failed ones, and stop their workers")
+	}
+	if imports := work.GetImports(); imports > 0 {
+		lines = append(lines, prose.Plural(imports, "unfinished import")+" (pub --id)")
+		steps = append(steps, "run the imports to their end")
+	}
+	if work.GetPartial() {
+		lines = append(lines, "any work in the partitions that do not answer")
+		steps = append(steps, "wait until all partitions answer")
+	}
+	if len(lines) == 0 {
+		return ""
+	}
+	return "No record is lost, but this work can store one twice, because its repeat may go to another partition:\n  " +
+		strings.Join(lines, "\n  ") + "\nTo avoid that, first " + strings.Join(steps, "; ") + ".\n"
 }
 
 // Copies says how many replicas have to be copied, and their size.

@@ -67,9 +67,33 @@ func TestSpreadText(t *testing.T) {
 		if now.PartitionStates = nil; x.hasRecords {
 			now.PartitionStates = []*adminv1.Partition{{HighWatermark: 1}}
 		}
-		got, danger := Spread(now, x.next, &fieldmaskpb.FieldMask{Paths: []string{x.paths}}, &adminv1.Work{Replicas: 8, Bytes: 2048})
+		got, danger := Spread(now, x.next, &fieldmaskpb.FieldMask{Paths: []string{x.paths}},
+			&adminv1.UpdateStreamResponse{Work: &adminv1.Work{Replicas: 8, Bytes: 2048}})
 		if danger != x.danger || !strings.Contains(got, x.words) {
 			t.Errorf("%+v: %q, dangerous %t", x.next, got, danger)
 		}
+	}
+}
+
+func TestMorePartitionsNameUnfinishedWork(t *testing.T) {
+	now := &adminv1.Stream{Name: "ledger", Partitions: 1}
+	mask := &fieldmaskpb.FieldMask{Paths: []string{"partitions"}}
+	warning := func(work *adminv1.UnfinishedWork) string {
+		return Dangers(now, &adminv1.Stream{Partitions: 2}, mask, &adminv1.UpdateStreamResponse{UnfinishedWork: work})
+	}
+	if got := warning(new(adminv1.UnfinishedWork)); got != "" {
+		t.Errorf("without unfinished work: %s", got)
+	}
+	const want = `stream ledger gets 2 partitions instead of 1, and can never have fewer again
+No record is lost, but this work can store one twice, because its repeat may go to another partition:
+  consumers with unfinished jobs: billing, mail
+  2 consumers with unfinished jobs that you may not see
+  1 unfinished import (pub --id)
+  any work in the partitions that do not answer
+To avoid that, first let the consumers finish these jobs, also the failed ones, and stop their workers; ` +
+		"run the imports to their end; wait until all partitions answer.\n"
+	got := warning(&adminv1.UnfinishedWork{Consumers: []string{"billing", "mail"}, HiddenConsumers: 2, Imports: 1, Partial: true})
+	if got != want {
+		t.Errorf("got:\n%swant:\n%s", got, want)
 	}
 }

@@ -45,6 +45,6 @@ func (c *Console) updateStream(ctx context.Context, r *adminv1.UpdateStreamReque
 		}
 	}
 	return &updated{
-		Warning: strings.TrimSpace(loss + impact.Dangers(now.Stream, next.Stream, r.UpdateMask, next.Work)),
+		Warning: strings.TrimSpace(loss + impact.Dangers(now.Stream, next.Stream, r.UpdateMask, next)),
 	}, nil
 }

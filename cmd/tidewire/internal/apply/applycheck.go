@@ -171,7 +171,7 @@ func checkStream(
 	ctx context.Context, cn *cli.Connection, what string, s *applyplan.Step, earlier []applyplan.Step, protected bool,
 ) (warning string, err error) {
 	var now *adminv1.Stream
-	var work *adminv1.Work
+	var preview *adminv1.UpdateStreamResponse
 	err = cn.Admin(ctx, what, func(ctx context.Context, api adminv1.StreamServiceClient) (err error) {
 		if s.OldStream != nil {
 			got, err := api.GetStream(ctx, &adminv1.GetStreamRequest{Id: s.OldStream.Id})
@@ -180,7 +180,7 @@ func checkStream(
 				return err
 			}
 		}
-		work, err = putStream(ctx, api, s, "") // without a request id, the node only validates
+		preview, err = putStream(ctx, api, s, "") // without a request id, the node only validates
 		quotaChanges := len(earlier) > 0 && earlier[0].Kind == applyplan.KindQuota
 		subjectsGetFree := s.Follows && cli.HasCode(err, wire.CodeSubjectOverlap)
 		quotaMayRise := quotaChanges && cli.HasCode(err, wire.CodeLimit)
@@ -217,7 +217,7 @@ func checkStream(
 			b.WriteString("The lower limits delete no record now, but they will delete later ones.\n")
 		}
 	}
-	b.WriteString(impact.Dangers(now, s.Stream, mask, work))
+	b.WriteString(impact.Dangers(now, s.Stream, mask, preview))
 	return strings.TrimSpace(b.String()), nil
 }
 

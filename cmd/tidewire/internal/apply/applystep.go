@@ -61,17 +61,16 @@ func maskOf(s *applyplan.Step) *fieldmaskpb.FieldMask { return &fieldmaskpb.Fiel
 // does not describe.
 func putStream(
 	ctx context.Context, api adminv1.StreamServiceClient, s *applyplan.Step, requestID string,
-) (*adminv1.Work, error) {
+) (*adminv1.UpdateStreamResponse, error) {
 	validateOnly := requestID == ""
 	if s.Action == applyplan.Change {
-		got, err := api.UpdateStream(ctx, &adminv1.UpdateStreamRequest{
+		return api.UpdateStream(ctx, &adminv1.UpdateStreamRequest{
 			Stream:         s.Stream,
 			UpdateMask:     maskOf(s),
 			RemoveSubjects: true,
 			ValidateOnly:   validateOnly,
 			RequestId:      requestID,
 		})
-		return got.GetWork(), err
 	}
 	unsealed := proto.CloneOf(s.Stream)
 	unsealed.Sealed = false // only an update can seal a stream

@@ -53,7 +53,8 @@ With --partitions, the stream gets more partitions; it can never have fewer agai
 that are stored stay where they are. But a key can belong to another partition from then on:
 its old and new records are then in two partitions, and a reader can get the new ones first.
 Within a partition, the order is kept. So add partitions while readers have nothing left to
-read, or if the order of a key across the change does not matter.
+read, or if the order of a key across the change does not matter. The command also names
+unfinished jobs and imports, which can store a record twice after the change.
 
 With --tier-after or --tier-bytes, old records move to tiered storage; none
 for both turns that off.`,

@@ -48,17 +48,16 @@ func (s *spread) confirm(
 		RemoveSubjects: r.RemoveSubjects,
 		ValidateOnly:   true,
 	}
-	var work *adminv1.Work
+	var preview *adminv1.UpdateStreamResponse
 	err := cn.Admin(c.Context(),
-		"stream "+now.Name+" was not changed", func(ctx context.Context, api adminv1.StreamServiceClient) error {
-			got, err := api.UpdateStream(ctx, check)
-			work = got.GetWork()
+		"stream "+now.Name+" was not changed", func(ctx context.Context, api adminv1.StreamServiceClient) (err error) {
+			preview, err = api.UpdateStream(ctx, check)
 			return err
 		})
 	if err != nil {
 		return err
 	}
-	said, danger := impact.Spread(now, r.Stream, r.UpdateMask, work)
+	said, danger := impact.Spread(now, r.Stream, r.UpdateMask, preview)
 	fmt.Fprint(cn.App.Err, said)
 	if !danger {
 		return nil
