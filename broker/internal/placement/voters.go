@@ -24,6 +24,10 @@ const (
 	membersParallel = 4
 	// catchUpPause is how long the node waits before it returns to partitions with unfinished work.
 	catchUpPause = 100 * time.Millisecond
+	// After a check of all partitions, the node ignores Wake for restStep per partitionsPerRest of them. Each new stream
+	// calls Wake, so without that rest, creating streams would take quadratic time.
+	restStep          = 10 * time.Millisecond
+	partitionsPerRest = 200
 )
 
 // KeepMembers reconciles this node with the catalog, which says where replicas belong and which node should lead. It
@@ -44,6 +48,12 @@ func (pl *Placer) KeepMembers() {
 				pending = append(pending, p)
 			}
 		}
+		woken := pl.membersChanged
+		var rested <-chan time.Time
+		if steps := len(pl.replicas.Partitions.All()) / partitionsPerRest; steps > 0 {
+			woken = nil
+			rested = time.After(time.Duration(steps) * restStep)
+		}
 		// Between full checks, only the pending partitions are retried, so that a move does not cost a pass over all.
 		for checkAll := false; !checkAll; {
 			var soon <-chan time.Time
@@ -56,7 +66,9 @@ func (pl *Placer) KeepMembers() {
 				pending = slices.DeleteFunc(pending, func(p *replica.Partition) bool { return !pl.reconcile(state, p) })
 			case <-tick.C:
 				checkAll = true
-			case <-pl.membersChanged:
+			case <-rested:
+				woken = pl.membersChanged
+			case <-woken:
 				checkAll = true
 			case <-pl.Ctx.Done():
 				return
