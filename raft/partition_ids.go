@@ -34,11 +34,11 @@ const (
 // idWindow has the deduplication ids of the newest records that were published with one. It changes only when entries
 // are applied, in the same way on every replica. So a new leader recognises duplicates at once.
 type idWindow struct {
-	slots map[wire.ID]uint32 // where ring has the id
-	ring  []storedID         // the length is a power of two
-	first uint64             // number of the oldest id; number n is in ring[n%len(ring)]
-	next  uint64             // number of the next id
-	clock int64              // sum of the times between entries since there are ids, in ms, each limited to maxIDGap
+	slots idIndex    // where ring has the id
+	ring  []storedID // the length is a power of two
+	first uint64     // number of the oldest id; number n is in ring[n%len(ring)]
+	next  uint64     // number of the next id
+	clock int64      // sum of the times between entries since there are ids, in ms, each limited to maxIDGap
 	// keep is the deduplication window of the last entry that had one, in ms; 0 if none had. No id is forgotten sooner,
 	// unless there are MaxIDs. If keep is set, the times of the ids are part of the replicated state.
 	keep int64
@@ -57,7 +57,7 @@ func (w *idWindow) at(n uint64) *storedID { return &w.ring[n&uint64(len(w.ring)-
 
 // find returns the offset and the time of the newest record with this id.
 func (w *idWindow) find(id wire.ID) (offset storage.Offset, stamp int64, ok bool) {
-	slot, ok := w.slots[id]
+	slot, ok := w.slots.find(w.ring, id)
 	if !ok {
 		return 0, 0, false
 	}
@@ -73,7 +73,7 @@ func (w *idWindow) add(s storedID) {
 		w.grow()
 	}
 	*w.at(w.next) = s
-	w.slots[s.id] = uint32(w.next & uint64(len(w.ring)-1))
+	w.slots.put(w.ring, uint32(w.next&uint64(len(w.ring)-1)))
 	w.next++
 }
 
@@ -81,7 +81,7 @@ func (w *idWindow) add(s storedID) {
 func (w *idWindow) grow() {
 	old := *w
 	w.ring = make([]storedID, max(16, 2*len(old.ring)))
-	w.slots = make(map[wire.ID]uint32, len(w.ring))
+	w.slots = make(idIndex, 2*len(w.ring))
 	w.first = 0
 	w.next = 0
 	for n := old.first; n < old.next; n++ {
@@ -90,11 +90,7 @@ func (w *idWindow) grow() {
 }
 
 func (w *idWindow) dropOldest() {
-	id := w.at(w.first).id
-	// If the same id was stored again later, the map points to the newer slot and must keep it.
-	if w.slots[id] == uint32(w.first&uint64(len(w.ring)-1)) {
-		delete(w.slots, id)
-	}
+	w.slots.remove(w.ring, uint32(w.first&uint64(len(w.ring)-1)))
 	w.first++
 }
 
@@ -118,7 +114,7 @@ func (w *idWindow) advance(ms int64, age func(*storedID) int64) {
 		}
 		w.dropOldest()
 		if w.len() == 0 {
-			*w = idWindow{} // a map never shrinks
+			*w = idWindow{} // frees the ring and the index
 			return
 		}
 	}
