@@ -44,6 +44,9 @@ func (t *terms) place(p *producer) (*producer, *terms) {
 	if t.target.stream == p.stream {
 		p = t.target
 	}
+	if t.id != (wire.ID{}) { // terms remain, so spare the copy
+		return p, t
+	}
 	left := *t
 	left.target = nil
 	if left == (terms{}) {

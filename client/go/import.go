@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -28,10 +29,79 @@ type Imported struct {
 // ErrSourceFinished. Call FinishImport from time to time, because the partition remembers each record until then.
 //
 // Errors: ErrUnsupported until the cluster stores sources; ErrDenied; ErrUnknownStream; ErrUnknownPartition.
-func (c *Client) Import(ctx context.Context, stream string, partition uint32, source wire.Source) (all Imported, _ error) {
+func (c *Client) Import(ctx context.Context, stream string, partition uint32, source wire.Source) (Imported, error) {
+	st, err := c.streamByName(ctx, stream)
+	if err != nil {
+		return Imported{}, err
+	}
+	return ImportStream{c, st}.Import(ctx, partition, source)
+}
+
+// FinishImport stores the progress of an import in a partition, unless that has as much already. It returns the
+// progress that the partition has then. The errors are those of Import.
+//
+// If the stream may be deleted and created again during the import, use an ImportStream. The new stream would otherwise
+// take records for finished that it has never got.
+func (c *Client) FinishImport(
+	ctx context.Context, stream string, partition uint32, source wire.Source, progress ImportProgress,
+) (ImportProgress, error) {
+	st, err := c.streamByName(ctx, stream)
+	if err != nil {
+		return ImportProgress{}, err
+	}
+	return ImportStream{c, st}.Finish(ctx, partition, source, progress)
+}
+
+// ImportStream is the stream that gets the records of an import. It never stands for a later stream with the same name.
+// Values for the same stream are equal, until the client learns that it is deleted or has lost a subject.
+type ImportStream struct {
+	c  *Client
+	st *stream
+}
+
+// ImportStream returns the stream that captures a subject. It asks the cluster only if Publish would.
+func (c *Client) ImportStream(ctx context.Context, subject string) (ImportStream, error) {
+	r, err := c.route(ctx, subject)
+	if err != nil {
+		return ImportStream{}, err
+	}
+	return ImportStream{c, r.stream}, nil
+}
+
+// Name returns the name of the stream.
+func (s ImportStream) Name() string { return s.st.name }
+
+// Partitions returns how many partitions the stream has, as far as the client knows.
+func (s ImportStream) Partitions() uint32 { return uint32(len(*s.st.producers.Load())) }
+
+// Subjects returns the filters of the stream, as far as the client knows them.
+func (s ImportStream) Subjects() []string {
+	s.c.topology.mu.RLock()
+	defer s.c.topology.mu.RUnlock()
+	return slices.Clone(s.st.filters)
+}
+
+// PublishAsync does what Client.PublishAsync does, but the record goes to this partition, also in a compacted stream.
+// So a record stays where the import expects it, if the stream gets more partitions. See Message.Partition.
+// m needs an ID.
+func (s ImportStream) PublishAsync(ctx context.Context, partition uint32, m Message, done func(Ack, error)) error {
+	if m.ID == "" {
+		return &Error{Code: wire.CodeMalformed, Message: "the message needs an ID"}
+	}
+	t := terms{id: wire.IDOf(m.ID)}
+	if producers := *s.st.producers.Load(); uint64(partition) < uint64(len(producers)) {
+		t.target = producers[partition]
+	} else {
+		m.Placement = ToPartition(partition) // which looks whether the stream has grown, or fails
+	}
+	return s.c.publish(ctx, &m, &t, nil, done)
+}
+
+// Import does what Client.Import does.
+func (s ImportStream) Import(ctx context.Context, partition uint32, source wire.Source) (all Imported, _ error) {
 	m := wire.Import{Partition: partition, Source: source}
 	for {
-		page, err := c.callImport(ctx, stream, &m)
+		page, err := s.c.callImport(ctx, s.st, &m)
 		if err != nil {
 			return Imported{}, err
 		}
@@ -49,16 +119,15 @@ func (c *Client) Import(ctx context.Context, stream string, partition uint32, so
 	}
 }
 
-// FinishImport stores the progress of an import in a partition, unless that has as much already. It returns the
-// progress that the partition has then. The errors are those of Import.
-func (c *Client) FinishImport(
-	ctx context.Context, stream string, partition uint32, source wire.Source, progress ImportProgress,
+// Finish does what Client.FinishImport does.
+func (s ImportStream) Finish(
+	ctx context.Context, partition uint32, source wire.Source, progress ImportProgress,
 ) (ImportProgress, error) {
 	if len(progress.Digest) > wire.MaxDigest {
 		return ImportProgress{}, publicError(
 			&wire.TooLargeError{What: "digest", Size: uint64(len(progress.Digest)), Limit: wire.MaxDigest})
 	}
-	page, err := c.callImport(ctx, stream, &wire.Import{
+	page, err := s.c.callImport(ctx, s.st, &wire.Import{
 		Partition: partition,
 		Source:    source,
 		Finished:  progress.Finished,
@@ -69,13 +138,9 @@ func (c *Client) FinishImport(
 }
 
 // callImport sends an IMPORT to the leader of its partition, and repeats it after a lost connection or an election.
-func (c *Client) callImport(ctx context.Context, stream string, m *wire.Import) (answer wire.Imported, _ error) {
+func (c *Client) callImport(ctx context.Context, st *stream, m *wire.Import) (answer wire.Imported, _ error) {
 	if err := m.Source.Check(); err != nil || m.Source.Import == (wire.ID{}) {
 		return answer, &Error{Code: wire.CodeMalformed, Message: "the source of an import needs an id and a subject", Err: err}
-	}
-	st, err := c.streamByName(ctx, stream)
-	if err != nil {
-		return answer, err
 	}
 	m.Stream = st.id
 	hint := ""

@@ -66,6 +66,9 @@ func (b *batch) addOrigin(index int, o *Origin) {
 		c.Sources = append(c.Sources, o.Source)
 	}
 	b.padOrigins(index)
+	if len(c.Origins) == cap(c.Origins) { // append alone would copy a full batch's origins five times
+		c.Origins = slices.Grow(c.Origins, 3*len(c.Origins))
+	}
 	c.Origins = append(c.Origins, wire.Origin{Source: uint8(i + 1), Sequence: o.Sequence, Tag: o.Tag})
 }
 

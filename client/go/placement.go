@@ -25,6 +25,18 @@ func ToPartition(n uint32) Placement { return Placement{named: true, number: n} 
 // decides instead, so that deduplication works. A message with a Key or a Condition fails with ErrMalformed.
 func Spread() Placement { return Placement{spread: true} }
 
+// Partition returns the partition that gets the message in a stream with so many partitions. With Spread, the message
+// needs an ID.
+func (m *Message) Partition(partitions uint32) uint32 {
+	switch {
+	case m.Placement.named:
+		return m.Placement.number
+	case m.Placement.spread:
+		return wire.PartitionOf(m.ID, nil, partitions)
+	}
+	return wire.PartitionOf(m.Subject, m.Key, partitions)
+}
+
 // takesPlacementsOf reports whether a partition number that was meant for another stream also fits this one.
 func (st *stream) takesPlacementsOf(other *stream) bool {
 	return !st.compacted.Load() && len(*st.producers.Load()) == len(*other.producers.Load())
@@ -65,10 +77,8 @@ func (c *Client) placed(ctx context.Context, st *stream, m *Message, t *terms) (
 			Code:    wire.CodeUnsupported,
 			Message: fmt.Sprintf("stream %s is compacted, so only the key can choose the partition", st.name),
 		}
-	case at.named:
-		return producers[at.number], nil
-	case m.ID != "":
-		return producers[wire.PartitionOf(m.ID, nil, n)], nil
+	case at.named || m.ID != "":
+		return producers[m.Partition(n)], nil
 	default:
 		return producers[st.spread.Add(1)%uint64(n)], nil
 	}
