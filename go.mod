@@ -6,6 +6,7 @@ require (
 	charm.land/bubbletea/v2 v2.4.2 // v2.5.0 needs a commit of ultraviolet that the module proxy does not serve
 	github.com/HdrHistogram/hdrhistogram-go v1.4.0
 	github.com/casbin/casbin/v3 v3.11.0 // v3.12.0 needs a commit of govaluate that the module proxy does not serve
+	github.com/cespare/xxhash/v2 v2.3.0
 	github.com/cloudflare/cfssl v1.7.2
 	github.com/coreos/go-oidc/v3 v3.22.0
 	github.com/go-jose/go-jose/v4 v4.1.9
@@ -71,7 +72,6 @@ require (
 	github.com/boltdb/bolt v1.3.1 // indirect
 	github.com/casbin/govaluate v1.3.0 // indirect
 	github.com/cenkalti/backoff/v7 v7.0.3 // indirect
-	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/charmbracelet/colorprofile v0.4.3 // indirect
 	github.com/charmbracelet/ultraviolet v0.0.0-20261229025949-248a43a2084f // indirect
 	github.com/charmbracelet/x/ansi v0.12.0 // indirect

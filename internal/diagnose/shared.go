@@ -32,6 +32,7 @@ func (s *Snapshot) examineShared(found *Findings) {
 			catalog.NewestFormat).
 			because("It begins the format by itself when that is possible. For now, %s.", s.FormatWaits).
 			because("Until then, stopped consumers take memory in each partition, without a limit.").
+			because("A rerun of `pub --id` stores lines twice after the id window.").
 			do("See the versions of the nodes, and whether a rollback is possible:", "cluster", "status")
 	}
 }

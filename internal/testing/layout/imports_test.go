@@ -120,7 +120,7 @@ func TestRaftLibrary(t *testing.T) {
 }
 
 // commandLibraries are the packages in cmd/tidewire/internal that have no command.
-var commandLibraries = []string{"applyplan", "cli", "inspect", "localcluster", "mirror", "moves", "streamops"}
+var commandLibraries = []string{"applyplan", "cli", "imports", "inspect", "localcluster", "mirror", "moves", "streamops"}
 
 func TestCommandsImportNoCommands(t *testing.T) {
 	for _, p := range list(t, "./cmd/tidewire/internal/...") {

@@ -66,6 +66,7 @@ const (
 	KVRequest        ID = 6090
 	UnknownKey       ID = 6091
 	KeyChanged       ID = 6092
+	OtherInput       ID = 6093
 	ClientRequest    ID = 6095
 	NoRouteToLeader  ID = 6096
 	CommandFailed    ID = 6110
@@ -92,13 +93,13 @@ var commandEntries = []Entry{
 		"Correct that and publish the record again. If it may already be stored, check first with `tidewire sub`."},
 	{NotAllStored, "not every line stored",
 		"Publishing stopped early, for the reason that the message gives. The message also says which lines are stored.",
-		"Correct that, and continue from the first line that is not stored."},
+		"Correct that, and continue from the first line that is not stored. With --id, repeat the command with the whole input."},
 	{LineTooLong, "line too long",
 		"A line of the input is longer than a record can be. Publishing stops at this line. Earlier lines are stored.",
 		"Raise the limit with `tidewire stream edit --max-record-bytes`, split the line, or store it elsewhere and publish a reference to it."},
 	{InputFailed, "input not read",
 		"The command could not read standard input to its end.",
-		"Find out why the input ended, and continue from the line that the message names."},
+		"Find out why the input ended, and continue from the line that the message names. With --id, repeat the command with the whole input."},
 	{NoAck, "no ack in time",
 		"The command sent records, and the node acknowledged none of them within --timeout.",
 		"Check that the node is running and not overloaded. Its log says more. A longer --timeout waits longer."},
@@ -276,6 +277,9 @@ var commandEntries = []Entry{
 	{CannotApply, "the cluster cannot match the file",
 		"The file of `tidewire apply` asks for changes that are not possible, such as fewer partitions. The message names each. The command has changed nothing.",
 		"Correct the file. `tidewire export` shows what the cluster has."},
+	{OtherInput, "id of another input",
+		"The stream remembers other lines under the --id of `tidewire pub`, or the input is shorter than those. The same lines with another key or placement count as other lines.",
+		"Give each input its own id, such as one with the date. To continue an import, repeat its command with the whole input."},
 	{ClientRequest, "request about clients failed",
 		"The node did not carry out a request of `tidewire client`, for the reason that the message gives.",
 		"Correct that and try again."},

@@ -48,10 +48,13 @@ instead. --spread sends records without a key to all partitions, so they have no
 
 With --delay, work queues deliver the records after that time. Other readers get them at once.
 
-With --id, you can repeat the command after a failure, with the same subject and key. Line
-number N has the id ID-N, unless it has its own with --from-json. A partition skips a record
-while it remembers the id: for the stream's --id-window, by default two minutes, and only among
-its last 262,144 ids. So a later repeat, or that of a longer input, can store records twice.`
+With --id, the lines are an import: run the same command again with the whole input, at any
+time, and it stores only the missing lines. The input may have grown, and you may correct a
+refused line. Another input with the same id is an error. Line number N also has the id ID-N,
+unless it has its own with --from-json.
+
+With DATA or --whole, --id is a plain id. A partition skips a record with the same subject and id
+only for the stream's --id-window, by default two minutes, and only among its last 262,144 ids.`
 
 const pubExample = `  tidewire pub orders.new '{"id": 7}'
   tidewire pub orders.new '{"id": 7}' --key customer-9 --header trace=4bf92f
@@ -60,6 +63,7 @@ const pubExample = `  tidewire pub orders.new '{"id": 7}'
   tidewire pub pictures.cat --whole < cat.png
   tidewire pub logs.host1 - --compress < access.log
   tidewire pub payments.new "$payment" --id payment-815
+  tidewire pub orders.old --id orders-2026 < orders-2026.txt
   tidewire pub mails.remind anna --delay 10m
   tidewire sub 'orders.>' --no-follow --json | tidewire pub --from-json --server 10.0.0.7`
 
@@ -110,7 +114,7 @@ func PubCommand(a *cli.App) *cobra.Command {
 	f.IntVar(&v.batchRecords, "batch-records", 0, "most records in a batch, 1 to 65535 (default 65535)")
 	f.Var(&v.batchBytes, "batch-bytes", "most bytes in a batch, up to 1MiB (default 256KiB)")
 	f.Var(&v.inFlight, "in-flight", "most bytes without an ack; beyond that, reading waits (default 4MiB)")
-	f.StringVar(&v.id, "id", "", "`ID` of the record: the partition stores only the first one with it")
+	f.StringVar(&v.id, "id", "", "`ID` of the record or of the lines, so that a repeat stores nothing twice")
 	f.Var(&v.ttl, "ttl", "nobody gets the records after that time, and the node removes them: 90s, 36h, 7d")
 	f.Var(&v.delay, "delay", "work queues deliver the records after that time: 30s, 10m, 2d")
 	f.Uint64Var(&v.expectedOffset, "expect-offset", 0, "publish only if the record gets the offset `N` in its partition")

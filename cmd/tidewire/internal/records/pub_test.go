@@ -33,7 +33,7 @@ func TestLinesOutwaitRateLimit(t *testing.T) {
 			return nil
 		}
 		ctx, cancel := context.WithCancelCause(t.Context())
-		lines.handOver(1, 1, 1, cancel)
+		lines.handOver(1, 1, 1, noTicket, cancel)
 		defer lines.watch(cancel)()
 		<-ctx.Done()
 		const want = 5*time.Minute + 11*time.Second // the watch looks once a second
@@ -46,8 +46,8 @@ func TestLinesOutwaitRateLimit(t *testing.T) {
 func TestProgressCountsAcks(t *testing.T) {
 	lines := newTracker()
 	lines.throttled = func() error { return client.ErrOverloaded }
-	first := lines.handOver(1, 9, 9, nil)
-	lines.handOver(2, 99, 99, nil)
+	first := lines.handOver(1, 9, 9, noTicket, nil)
+	lines.handOver(2, 99, 99, noTicket, nil)
 	first(client.Ack{}, nil)
 	if done, text := lines.progress(); done != 10 || !strings.HasSuffix(text, ", throttled") {
 		t.Errorf("%d bytes, %q; want the 10 bytes of the first line, and the reason for the wait", done, text)

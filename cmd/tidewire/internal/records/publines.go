@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
-	"strconv"
 	"unicode/utf8"
 
 	client "github.com/tidewire/tidewire/client/go"
@@ -66,7 +64,8 @@ func (v *pub) publishLines(ctx context.Context, cl *client.Client, m client.Mess
 		limit = wire.MaxRecord
 	}
 	in := cli.NewLineReader(input, limit)
-	go func() { read <- v.feed(ctx, cl, m, in, t, cancel) }()
+	f := v.newFeeder(cl, m, t, cancel)
+	go func() { read <- f.feed(ctx, in) }()
 	var err error
 	select {
 	case err = <-read:
@@ -92,11 +91,32 @@ func (v *pub) publishLines(ctx context.Context, cl *client.Client, m client.Mess
 			err = flushErr
 		}
 	}
+	if f.run != nil {
+		v.closeImport(ctx, f.run)
+	}
 	_ = cl.Close() // this fails the records that still have no ack
 	bar.Stop()
-	err = v.reportOutcome(t, err)
-	if err == nil && interrupted && t.refused() {
-		fate := t.fate()
+	checked := f.run == nil || f.run.Checked()
+	if !checked {
+		t.distrustSkipped()
+	}
+	fate := t.fate()
+	if f.run != nil && f.run.Applies() {
+		fate = importFate(f.run, fate, err)
+	}
+	if err == nil {
+		err = t.failure()
+	}
+	if isConflict(err) {
+		return v.conflictProblem(err, t.summary(), t.mayHaveStored())
+	}
+	if s := t.summary(); s.Records > 0 || (err == nil && checked) {
+		v.printSummary(s)
+	}
+	if err != nil {
+		return v.linesProblem(v.Blamed(err), fate)
+	}
+	if interrupted && (t.refused() || !checked) {
 		return &problem.Error{
 			ID:   explain.NotAllStored,
 			What: "interrupted: not every line was stored",
@@ -105,23 +125,11 @@ func (v *pub) publishLines(ctx context.Context, cl *client.Client, m client.Mess
 			Code: problem.ExitInterrupted,
 		}
 	}
-	return err
+	return nil
 }
 
-// reportOutcome prints the summary of publishing lines. After a failure, it returns an error that says which lines
-// are stored.
-func (v *pub) reportOutcome(t *tracker, err error) error {
-	if err == nil {
-		err = t.failure()
-	}
-	err = v.Blamed(err)
-	if s := t.summary(); err == nil || s.Records > 0 {
-		v.printSummary(s)
-	}
-	if err == nil {
-		return nil
-	}
-	fate := t.fate()
+// linesProblem converts the error that has stopped the lines to one that says which are stored.
+func (v *pub) linesProblem(err error, fate *problem.Fate) error {
 	switch {
 	case errors.Is(err, errLaterLinesSkipped):
 		return &problem.Error{
@@ -159,6 +167,9 @@ func (v *pub) flush(ctx context.Context, cl *client.Client) error {
 	flushCtx, stop := v.flushContext(ctx)
 	err := cl.Flush(flushCtx)
 	stop()
+	if errors.Is(err, client.ErrSourceFinished) { // no failure; the tracker has any other
+		return nil
+	}
 	cause := context.Cause(ctx)
 	if err != nil && cause != nil && !errors.Is(cause, context.Canceled) {
 		return cause
@@ -173,72 +184,6 @@ func (v *pub) flushContext(ctx context.Context) (context.Context, context.Cancel
 		return context.WithCancel(ctx)
 	}
 	return context.WithTimeout(context.WithoutCancel(ctx), v.Timeout)
-}
-
-// feed publishes one input line after the other, without waiting for the acks. fromFlags has the fields that the
-// command line sets for every record.
-func (v *pub) feed(
-	ctx context.Context, cl *client.Client, fromFlags client.Message, in *cli.LineReader, t *tracker,
-	cancel context.CancelCauseFunc,
-) error {
-	m := fromFlags
-	m.Headers = slices.Clone(fromFlags.Headers) // recordjson.Parse writes over them
-	for {
-		line, err := in.Next()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if v.id != "" {
-			fromFlags.ID = v.id + "-" + strconv.Itoa(in.Line)
-		}
-		switch {
-		case err != nil: // handled below
-		case !v.fromJSON && !v.events:
-			m.Value = line
-			m.ID = fromFlags.ID
-			v.warnOfLine(in.Line, line)
-		case len(bytes.TrimSpace(line)) == 0:
-			continue
-		case v.events:
-			err = recordjson.ParseEvent(line, &fromFlags, &m)
-		default:
-			err = recordjson.Parse(line, &fromFlags, &m)
-		}
-		if err != nil {
-			t.refuse(in.Line)
-			return v.lineError(ctx, in, err)
-		}
-		if err := cl.PublishAsync(ctx, m, t.handOver(in.Line, len(line), len(m.Value), cancel)); err != nil {
-			t.takeBack(in.Line)
-			if cause := context.Cause(ctx); cause != nil {
-				return cause
-			}
-			v.subject = m.Subject
-			if errors.Is(err, client.ErrTooLarge) && !v.fromJSON {
-				return fmt.Errorf("line %s is too long: %s; %w",
-					prose.Count(in.Line), prose.Unprefixed(err, client.ErrTooLarge.Error()), errLaterLinesSkipped)
-			}
-			return err
-		}
-	}
-}
-
-// lineError explains why the current line of in is not published.
-func (v *pub) lineError(ctx context.Context, in *cli.LineReader, err error) error {
-	at := "line " + prose.Count(in.Line)
-	switch {
-	case errors.Is(err, errStopped):
-		return context.Cause(ctx)
-	case recordjson.MayBeEvent(err):
-		return fmt.Errorf("%s %w; if the lines are plain events, give SUBJECT and --events instead of --from-json", at, err)
-	case errors.Is(err, recordjson.ErrNoRecord), errors.Is(err, recordjson.ErrNoEvent):
-		return fmt.Errorf("%s %w", at, err)
-	case errors.Is(err, cli.ErrLongLine) && v.fromJSON:
-		return fmt.Errorf("%s %w: %w", at, recordjson.ErrNoRecord, err)
-	case errors.Is(err, cli.ErrLongLine):
-		return fmt.Errorf("%s is %w; %w", at, errTooLong, errLaterLinesSkipped)
-	}
-	return &problem.Error{ID: explain.InputFailed, What: "reading stopped at " + at, Err: err}
 }
 
 func (v *pub) printSummary(s pubSummary) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"sync"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/bench"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/imports"
 	"github.com/tidewire/tidewire/internal/network/link"
 	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/internal/text/prose"
@@ -19,8 +21,9 @@ import (
 // tracker follows the records of `tidewire pub` from their hand-over to the client until their ack. It collects
 // statistics, and after a failure it can say which input lines are stored.
 type tracker struct {
-	timeout   time.Duration // for an ack
-	throttled func() error  // Client.Throttled, if the timeout pauses during throttling; else nil
+	timeout   time.Duration               // for an ack
+	throttled func() error                // Client.Throttled, if the timeout pauses during throttling; else nil
+	answered  func(imports.Ticket, error) // gets the result of each line with a ticket
 	began     time.Time
 	freeList  []*inFlight // only the publishing goroutine uses it, without the lock
 
@@ -35,6 +38,7 @@ type tracker struct {
 	err            error  // the first failure
 	lastAck        time.Time
 	pausedUntil    time.Time // the timeout pauses until then, because a large record may be in transit
+	skipped        skipped
 
 	// Numbers of input lines; 0 means none.
 	failedFrom               int // the first line that has failed
@@ -42,12 +46,24 @@ type tracker struct {
 	ackedUpTo                int // the last line that is acked
 }
 
+// skipped counts the lines that an earlier run of the import has stored.
+type skipped struct {
+	records    uint64 // that were not sent
+	overtaken  uint64 // that were sent, and refused because the other run had finished them
+	valueBytes uint64
+	inputBytes int64
+}
+
+// noTicket is the ticket of a line that is not part of an import.
+const noTicket = imports.Ticket(math.MaxUint64)
+
 // inFlight is one record that waits for its ack. The tracker reuses it with its callback, to avoid allocations.
 type inFlight struct {
 	began      time.Time
 	line       int // of the input, from 1
 	valueBytes int
 	inputBytes int // of the line, with its newline
+	ticket     imports.Ticket
 	done       func(client.Ack, error)
 }
 
@@ -58,7 +74,9 @@ func newTracker() *tracker {
 
 // handOver registers the next record, and returns its ack callback. line is its line number, length the size of
 // that line, and value the size of its value. The first record that fails calls cancel.
-func (t *tracker) handOver(line, length, value int, cancel context.CancelCauseFunc) func(client.Ack, error) {
+func (t *tracker) handOver(
+	line, length, value int, ticket imports.Ticket, cancel context.CancelCauseFunc,
+) func(client.Ack, error) {
 	t.mu.Lock()
 	t.handed++
 	extraTime := link.AllowRecord(value, t.timeout) - t.timeout // the extra time that a large record gets
@@ -75,13 +93,43 @@ func (t *tracker) handOver(line, length, value int, cancel context.CancelCauseFu
 		t.freeList = t.freeList[:n-1]
 	} else {
 		f = new(inFlight)
-		f.done = func(ack client.Ack, err error) { t.done(f, ack, err, cancel) }
+		f.done = func(ack client.Ack, err error) {
+			ticket := f.ticket // done lets another line use f
+			t.done(f, ack, err, cancel)
+			if ticket != noTicket {
+				t.answered(ticket, err)
+			}
+		}
 	}
 	f.began = time.Now()
 	f.line = line
 	f.valueBytes = value
 	f.inputBytes = length + 1
+	f.ticket = ticket
 	return f.done
+}
+
+// skip counts a line that is stored already. The arguments are those of handOver.
+func (t *tracker) skip(length, value int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.skipped.records++
+	t.skipped.valueBytes += uint64(value)
+	t.skipped.inputBytes += int64(length) + 1
+}
+
+// distrustSkipped takes the skipped lines out of the summary, because the stored lines may be those of another input.
+func (t *tracker) distrustSkipped() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.skipped = skipped{}
+}
+
+// mayHaveStored reports whether the command has stored a record, or may have.
+func (t *tracker) mayHaveStored() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.acked > t.duplicates || t.unknownFrom > 0
 }
 
 // takeBack undoes the last handOver, because the client has not accepted that record.
@@ -155,6 +203,13 @@ func (t *tracker) done(f *inFlight, ack client.Ack, err error, cancel context.Ca
 	now := time.Now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if err != nil && errors.Is(err, client.ErrSourceFinished) {
+		t.skipped.overtaken++
+		t.skipped.valueBytes += uint64(f.valueBytes)
+		t.skipped.inputBytes += int64(f.inputBytes)
+		t.returned = append(t.returned, f)
+		return
+	}
 	if err != nil {
 		t.failedLocked(f.line)
 		if errors.Is(err, client.ErrUnknownOutcome) {
@@ -196,10 +251,13 @@ func (t *tracker) progress() (done int64, text string) {
 	defer t.mu.Unlock()
 	rate := float64(t.acked) / time.Since(t.began).Seconds()
 	text = fmt.Sprintf("%s acknowledged, %s", prose.Plural(t.acked, "record"), prose.Rate(rate))
+	if t.skipped.records > 0 {
+		text += fmt.Sprintf(", %s stored before", prose.Count(t.skipped.records))
+	}
 	if t.throttled != nil && t.throttled() != nil {
 		text += ", throttled"
 	}
-	return t.inputBytes, text
+	return t.inputBytes + t.skipped.inputBytes, text
 }
 
 // watch calls cancel if records are in flight and no ack has arrived for t.timeout. The function that it returns
@@ -208,10 +266,11 @@ func (t *tracker) watch(cancel context.CancelCauseFunc) (stop func()) {
 	return bench.Watch(t.timeout, func() (handed, acked uint64) {
 		t.mu.Lock()
 		defer t.mu.Unlock()
+		acked = t.acked + t.skipped.overtaken
 		if time.Now().Before(t.pausedUntil) || (t.throttled != nil && t.throttled() != nil) {
-			return t.acked, t.acked // report nothing in flight, which pauses the timeout
+			return acked, acked // report nothing in flight, which pauses the timeout
 		}
-		return t.handed, t.acked
+		return t.handed, acked
 	}, func() { cancel(noAck(t.timeout)) })
 }
 
@@ -221,31 +280,37 @@ func noAck(timeout time.Duration) error {
 
 // pubSummary is the result of publishing many records, as --json prints it.
 type pubSummary struct {
-	Records   uint64         `json:"records" doc:"number of acknowledged records"`
+	Records   uint64         `json:"records" doc:"number of records that are acknowledged or were stored before"`
 	Bytes     uint64         `json:"bytes" doc:"size of the values of these records"`
 	Took      time.Duration  `json:"took_ns" doc:"time until the last ack, in nanoseconds"`
 	PerSecond float64        `json:"records_per_s" doc:"acknowledged records per second"`
 	Latency   *bench.Latency `json:"ack_latency,omitempty" doc:"time from publishing a record to its ack"`
-	Quorum    int            `json:"quorum" doc:"smallest number of replicas that had fsynced a record before its ack"`
+	Quorum    int            `json:"quorum" doc:"smallest number of replicas that had fsynced a record before its ack; 0 without an ack"`
 	Voters    int            `json:"voters" doc:"number of replicas that vote"`
 
 	Duplicates uint64 `json:"duplicates,omitempty" doc:"number of these records that were stored before, by their id"`
+	Skipped    uint64 `json:"skipped,omitempty" doc:"number of the duplicates that were not sent, because another run with this --id has stored them; they may be purged or expired since"`
+
+	ackedBytes uint64
 }
 
 func (t *tracker) summary() pubSummary {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	before := t.skipped.records + t.skipped.overtaken
 	s := pubSummary{
-		Records:    t.acked,
-		Bytes:      t.valueBytes,
+		Records:    t.acked + before,
+		Bytes:      t.valueBytes + t.skipped.valueBytes,
 		Took:       t.lastAck.Sub(t.began),
 		Latency:    t.latency.Latency(),
 		Quorum:     t.quorum,
 		Voters:     t.voters,
-		Duplicates: t.duplicates,
+		Duplicates: t.duplicates + before,
+		Skipped:    t.skipped.records,
+		ackedBytes: t.valueBytes,
 	}
 	if s.Took > 0 {
-		s.PerSecond = float64(s.Records) / s.Took.Seconds()
+		s.PerSecond = float64(t.acked) / s.Took.Seconds()
 	}
 	return s
 }
@@ -258,8 +323,16 @@ func (s pubSummary) String() string {
 	if s.Duplicates > 0 {
 		records += fmt.Sprintf(" (%s stored before)", prose.Count(s.Duplicates))
 	}
-	bytesPerSecond := uint64(float64(s.Bytes) / max(s.Took.Seconds(), 1e-9))
-	return fmt.Sprintf("%s, %s in %s: %s, %s/s; ack p50 %s, p99 %s; every ack: %s",
+	const again = "if they were purged or have expired since, another --id stores them again"
+	if s.Latency == nil {
+		return fmt.Sprintf("%s, nothing new to store; %s", records, again)
+	}
+	bytesPerSecond := uint64(float64(s.ackedBytes) / max(s.Took.Seconds(), 1e-9))
+	text := fmt.Sprintf("%s, %s in %s: %s, %s/s; ack p50 %s, p99 %s; every ack: %s",
 		records, prose.Size(s.Bytes), prose.Span(s.Took), prose.Rate(s.PerSecond), prose.Size(bytesPerSecond),
 		prose.Span(s.Latency.P50), prose.Span(s.Latency.P99), cli.RestsOn(s.Quorum, s.Voters))
+	if s.Skipped > 0 {
+		text += "; the records of an earlier run were not sent: " + again
+	}
+	return text
 }
