@@ -71,6 +71,9 @@ func (c *Client) ImportStream(ctx context.Context, subject string) (ImportStream
 // Name returns the name of the stream.
 func (s ImportStream) Name() string { return s.st.name }
 
+// ID returns the number of the stream.
+func (s ImportStream) ID() uint64 { return s.st.id }
+
 // Partitions returns how many partitions the stream has, as far as the client knows.
 func (s ImportStream) Partitions() uint32 { return uint32(len(*s.st.producers.Load())) }
 

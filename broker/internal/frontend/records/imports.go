@@ -68,10 +68,9 @@ func answerOf(number uint64, skipFinished bool, ack *client.Ack, err error) (*lo
 
 // importCall is a GetImport or a FinishImport.
 type importCall struct {
-	client *client.Client
 	shares *shares
 	source wire.Source
-	stream client.Stream
+	stream client.ImportStream
 }
 
 // withImport validates an import, and calls f with its stream. The client has the permissions of the caller.
@@ -81,18 +80,22 @@ func (s *Service) withImport(ctx context.Context, m *logv1.Import, f func(*impor
 		return err
 	}
 	return s.WithClient(ctx, inside.Requests, auth.Publish, func(c *client.Client) error {
-		st, err := c.StreamOf(ctx, source.Subject)
+		// The shared client may know an older stream, or fewer partitions.
+		if _, err := c.StreamOf(ctx, source.Subject); err != nil {
+			return err
+		}
+		st, err := c.ImportStream(ctx, source.Subject)
 		if err != nil {
 			return err
 		}
-		return f(&importCall{client: c, shares: &s.shares, source: source, stream: st})
+		return f(&importCall{shares: &s.shares, source: source, stream: st})
 	})
 }
 
 // ask runs a request for one partition, within that partition's share of the node's memory.
 func (c *importCall) ask(partition uint32, request func() error) error {
 	ticket := c.shares.ticket(auth.Publish, 0)
-	err := ticket.enter(c.stream.Name, partition)
+	err := ticket.enter(c.stream.Name(), partition)
 	if err == nil {
 		err = request()
 	}
@@ -103,7 +106,7 @@ func (c *importCall) ask(partition uint32, request func() error) error {
 // GetImport sends what each partition has of an import.
 func (s *Service) GetImport(ctx context.Context, r *logv1.GetImportRequest, to func(*logv1.GetImportResponse) error) error {
 	return s.withImport(ctx, r.Source, func(c *importCall) error {
-		for partition := range uint32(len(c.stream.Partitions)) {
+		for partition := range c.stream.Partitions() {
 			if err := s.sendImported(ctx, c, partition, to); err != nil {
 				return err
 			}
@@ -118,7 +121,7 @@ func (s *Service) sendImported(
 ) error {
 	var got client.Imported
 	err := c.ask(partition, func() (err error) {
-		got, err = c.client.Import(ctx, c.stream.Name, partition, c.source)
+		got, err = c.stream.Import(ctx, partition, c.source)
 		return err
 	})
 	if err != nil {
@@ -134,7 +137,7 @@ func (s *Service) sendImported(
 		pages = append(pages, nil)
 	}
 	for _, page := range pages {
-		out := &logv1.GetImportResponse{StreamId: c.stream.ID, Partition: partition, Finished: got.Finished, Digest: got.Digest}
+		out := &logv1.GetImportResponse{StreamId: c.stream.ID(), Partition: partition, Finished: got.Finished, Digest: got.Digest}
 		for _, r := range page {
 			tag := binary.LittleEndian.AppendUint64(nil, r.Tag)
 			out.Unfinished = append(out.Unfinished, &logv1.ImportedMessage{Sequence: r.Sequence, Tag: tag})
@@ -159,8 +162,8 @@ func (s *Service) FinishImport(ctx context.Context, r *logv1.FinishImportRequest
 	}
 	var stored []client.ImportProgress
 	err := s.withImport(ctx, r.Source, func(c *importCall) (err error) {
-		if c.stream.ID != r.StreamId {
-			return &wire.Error{Code: wire.CodeUnknownStream, Stream: c.stream.Name, Message: fmt.Sprintf(
+		if c.stream.ID() != r.StreamId {
+			return &wire.Error{Code: wire.CodeUnknownStream, Stream: c.stream.Name(), Message: fmt.Sprintf(
 				"the subject of the import does not belong to the stream with the id %d: begin again with GetImport", r.StreamId)}
 		}
 		stored, err = c.finish(ctx, client.ImportProgress{Finished: r.Finished, Digest: r.Digest})
@@ -183,13 +186,13 @@ func (s *Service) FinishImport(ctx context.Context, r *logv1.FinishImportRequest
 
 // finish offers a progress to all partitions, and returns that which each has then.
 func (c *importCall) finish(ctx context.Context, progress client.ImportProgress) ([]client.ImportProgress, error) {
-	stored := make([]client.ImportProgress, len(c.stream.Partitions))
+	stored := make([]client.ImportProgress, c.stream.Partitions())
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxFinishing)
 	for partition := range uint32(len(stored)) {
 		group.Go(func() error {
 			return c.ask(partition, func() (err error) {
-				stored[partition], err = c.client.FinishImport(ctx, c.stream.Name, partition, c.source, progress)
+				stored[partition], err = c.stream.Finish(ctx, partition, c.source, progress)
 				return err
 			})
 		})
