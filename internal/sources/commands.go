@@ -140,7 +140,7 @@ func (t *Table) finish(d *decoder) {
 	if d.err != nil || !k.IsImport() {
 		return
 	}
-	if s := t.use(k); finished > s.Finished {
+	if s := t.use(k, end); finished > s.Finished {
 		t.unpin(s, func(p Pin) bool { return p.Sequence < finished })
 		s.Finished = finished
 		s.Digest = digest
@@ -150,7 +150,7 @@ func (t *Table) finish(d *decoder) {
 
 // restore adds a saved source to what the table has of it.
 func (t *Table) restore(saved *Saved) {
-	s := t.use(saved.Key)
+	s := t.use(saved.Key, saved.Start)
 	if saved.Finished > s.Finished {
 		s.Finished = saved.Finished
 		s.Digest = saved.Digest

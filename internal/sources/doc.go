@@ -21,8 +21,8 @@
 //
 //	Key       1 | Consumer string | Stream string | Partition      or      2 | Import 16 bytes
 //	Marks     sources, each: Key | Generation;  records, each: Record | Source | Sequence | Tag
-//	Saved     Key | Finished | Digest string | End | Restored, Unix ms | pins, each: Sequence, minus that of the pin
-//	          before | Tag | Generation | Offset
+//	Saved     Key | Finished | Digest string | Start | End | Restored, Unix ms | pins, each: Sequence, minus that of
+//	          the pin before | Tag | Generation | Offset
 //	Table     a list of Saved, from the source that has been unused longest
 //	Page      a list of Saved, by their keys
 //	Commands  any number of:

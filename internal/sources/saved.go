@@ -61,7 +61,8 @@ func Decode(b []byte) (t Table, rest []byte, err error) {
 // Append appends the encoded source.
 func (s *Saved) Append(b []byte) []byte {
 	b = binary.AppendUvarint(s.Key.append(b), s.Finished)
-	b = binary.AppendUvarint(appendString(b, s.Digest), s.End)
+	b = binary.AppendUvarint(appendString(b, s.Digest), s.Start)
+	b = binary.AppendUvarint(b, s.End)
 	b = binary.AppendUvarint(b, uint64(s.Restored))
 	b = binary.AppendUvarint(b, uint64(len(s.Pins)))
 	sequence := uint64(0)
@@ -85,6 +86,7 @@ func (d *decoder) saved() Saved {
 		Key:      d.key(),
 		Finished: d.number(),
 		Digest:   d.digest(),
+		Start:    d.number(),
 		End:      d.number(),
 		Restored: int64(d.below(math.MaxInt64)),
 	}}

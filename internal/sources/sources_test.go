@@ -231,8 +231,8 @@ func TestGoldenBytes(t *testing.T) {
 	p := sample(t)
 	const key = "0107776f726b657273046a6f627302"
 	for want, got := range map[string][]byte{
-		"02" + key + "00002a00" + "02" + "05" + "0100000000000000" + "0728" + "a702" + "0100000000000000" + "0729" +
-			"02ca978112ca1bbdcafac231b39a23dc4d" + "09" + "0373756d" + "000000": p.Append(nil),
+		"02" + key + "0000282a00" + "02" + "05" + "0100000000000000" + "0728" + "a702" + "0100000000000000" + "0729" +
+			"02ca978112ca1bbdcafac231b39a23dc4d" + "09" + "0373756d" + "00000000": p.Append(nil),
 		"01" + key + "2a07" + "010006": p.Release(workers.Key, Progress{Generation: 7, Ended: offsets.Set{span(0, 6)}}, 42)[0],
 		"02" + key + "2a":              p.Release(workers.Key, Progress{}, 42)[0],
 		"03" + key + "09017805":        Finish(workers.Key, 9, []byte("x"), 5),

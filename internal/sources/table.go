@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -54,6 +55,7 @@ type State struct {
 	Key
 	Finished uint64 // no pin at or above this sequence was ever released
 	Digest   string // of an import: what its client has stored with Finished
+	Start    uint64 // where the partition ended before it first heard of the source
 	End      uint64 // no record of the source is at or above this offset
 	Restored int64  // when the source came from a backup, Unix ms; 0: it did not
 }
@@ -86,15 +88,15 @@ func (t *Table) kindOf(k Key) *kind {
 
 func (t *Table) find(k Key) *source { return t.kindOf(k).byKey[k] }
 
-// use returns a source, which it creates if necessary, and makes it the most recently used one.
-func (t *Table) use(k Key) *source {
+// use returns a source, and makes it the most recently used one. It creates a missing one with this Start.
+func (t *Table) use(k Key, start uint64) *source {
 	all := t.kindOf(k)
 	s := all.byKey[k]
 	if s == nil {
 		if all.byKey == nil {
 			all.byKey = make(map[Key]*source)
 		}
-		s = &source{State: State{Key: k}}
+		s = &source{State: State{Key: k, Start: start}}
 		all.byKey[k] = s
 	}
 	t.clock++
@@ -137,6 +139,15 @@ func (t *Table) Pins() (ofConsumers, ofImports int) { return t.consumers.pins, t
 // Has reports whether the table has a source.
 func (t *Table) Has(k Key) bool { return t.find(k) != nil }
 
+// Span returns the offsets between which the records of a source are. It is empty if the table lacks the source.
+func (t *Table) Span(k Key) offsets.Range {
+	s := t.find(k)
+	if s == nil {
+		return offsets.Range{}
+	}
+	return offsets.Range{Start: s.Start, End: s.End}
+}
+
 // Summary describes a source.
 type Summary struct {
 	State
@@ -161,7 +172,7 @@ func (all *kind) all(yield func(Summary) bool) {
 func (t *Table) Store(m *Marks, base uint64) {
 	used := make([]*source, len(m.Sources))
 	for i, ref := range m.Sources {
-		used[i] = t.use(ref.Key)
+		used[i] = t.use(ref.Key, base)
 	}
 	for _, r := range m.Records {
 		generation := m.Sources[r.Source].Generation

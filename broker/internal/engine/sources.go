@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/internal/sources"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -181,8 +182,17 @@ func (c *Caller) Import(ctx context.Context, m *wire.Import) (answer wire.Import
 	if part.Confirm(ctx) != nil {
 		return answer, part.NotLeader()
 	}
-	read := func(t *sources.Table) { answer = t.Imported(key, m.From) }
+	var span offsets.Range
+	read := func(t *sources.Table) {
+		answer = t.Imported(key, m.From)
+		span = t.Span(key)
+	}
 	part.Raft.ReadSources(read)
+	if m.Finished == 0 { // the client is about to skip what the answer calls stored
+		if err := refuseLostImport(en.LatestOf(part), m.Partition, span); err != nil {
+			return wire.Imported{}, err
+		}
+	}
 	if m.Finished <= answer.Finished {
 		return answer, nil
 	}
@@ -192,6 +202,19 @@ func (c *Caller) Import(ctx context.Context, m *wire.Import) (answer wire.Import
 	err = part.Raft.ChangeSources(sources.Finish(key, m.Finished, m.Digest, part.High()))
 	part.Raft.ReadSources(read)
 	return answer, err
+}
+
+// refuseLostImport returns an error if corruption has destroyed records between those of an import, because the
+// partition cannot tell which sequences they had. A recovery needs no such check: it loses the progress with the records.
+func refuseLostImport(st *catalog.Stream, partition uint32, span offsets.Range) error {
+	for _, l := range st.Partitions[partition].Losses {
+		if !l.Skipped() && max(l.Start, span.Start) < min(l.End, span.End) {
+			return &wire.Error{Code: wire.CodeDataLoss, Value: l.End, Stream: st.Name, Message: fmt.Sprintf(
+				"the offsets %d to %d of %s/%d are lost, and may have had records of this import: "+
+					"publish the missing ones under another id", l.Start, l.End-1, st.Name, partition)}
+		}
+	}
+	return nil
 }
 
 // importKey returns the key of an import in a stream, or an error if the client may not name it. Like an id, an import

@@ -324,6 +324,26 @@ func TestManySources(t *testing.T) {
 	}
 }
 
+// A rerun must not skip lines that corruption has destroyed. Losses before and after the import do not concern it.
+func TestImportWithLostRecords(t *testing.T) {
+	b := startBooks(t)
+	source := wire.Source{Import: wire.IDOf("night"), Subject: "ledger"}
+	for _, origin := range []*client.Origin{nil, {Source: source}, nil} {
+		_, err := b.Publish(b.ctx, client.Message{Subject: "ledger", Origin: origin})
+		b.must(err)
+		if origin != nil {
+			_, err = b.FinishImport(b.ctx, "ledger", 0, source, client.ImportProgress{Finished: 1})
+			b.must(err)
+		}
+	}
+	for _, lost := range []uint64{0, 2, 1} {
+		b.must(b.node.Catalog.NoteCorruption(b.ctx, b.ledger.Partitions[0].Group, lost, lost+1))
+		if _, err := b.Import(b.ctx, "ledger", 0, source); errors.Is(err, client.ErrDataLoss) != (lost == 1) {
+			t.Errorf("after the loss of offset %d: %v", lost, err)
+		}
+	}
+}
+
 // A client that may publish to the output cannot make it take another consumer's results for repetitions.
 func TestSourceNeedsPermission(t *testing.T) {
 	s := startTeams(t)
