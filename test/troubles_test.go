@@ -292,7 +292,7 @@ var troubles = []trouble{
 	{name: "a job always fails", finds: []string{"consumer-stuck consumer mailers"}, says: []string{`offset 0 with the key "customer-7" has failed`, `last with "no such template"`},
 		plant: func(w *ward) func(diagnose.Findings) {
 			w.failingJob()
-			return func(found diagnose.Findings) { w.follow(found, "reject", "", "--yes") }
+			return w.giveJobUp
 		}},
 	{name: "a program hangs", finds: []string{"consumer-stuck consumer billing"}, says: []string{"is connected, but hangs", "restart it"},
 		plant: func(w *ward) func(diagnose.Findings) {
@@ -344,8 +344,14 @@ var troubles = []trouble{
 			w.failingJob()
 			w.run("cluster", "transfer", "jobs", "--to", "3")
 			w.Nodes[2].Kill()
-			return func(found diagnose.Findings) { w.Start(w.Nodes[2]); w.follow(found, "reject", "", "--yes") }
+			return func(found diagnose.Findings) { w.Start(w.Nodes[2]); w.giveJobUp(found) }
 		}},
+}
+
+// giveJobUp rejects the job that the findings name, and discards it.
+func (w *ward) giveJobUp(found diagnose.Findings) {
+	w.follow(found, "reject", "", "--yes")
+	w.run("consumer", "discard", "mailers", "--yes")
 }
 
 // kindsOf returns the kind and the subject of each finding. A busy machine is really slow, so it leaves that out unless it is wanted.

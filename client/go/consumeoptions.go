@@ -126,8 +126,8 @@ func AckWait(d time.Duration) QueueOption {
 	})
 }
 
-// MaxDeliveries sets how often the queue tries a record. After that it becomes a dead letter. By default the queue
-// tries for ever.
+// MaxDeliveries sets how often the queue tries a record. After that it becomes a failed job or a dead letter. By default
+// the queue tries for ever.
 func MaxDeliveries(n int) QueueOption {
 	return queueFunc(func(c *consumeConfig) {
 		c.settings.MaxDeliveries = uint32(min(max(n, 0), math.MaxUint32))
@@ -146,7 +146,7 @@ func Backoff(delays ...time.Duration) QueueOption {
 
 // DeadLetter sets the subject under which the queue publishes records that were rejected or failed too often. Headers
 // say where the record came from and why it failed. A stream must capture the subject. Without DeadLetter the queue
-// drops these records.
+// keeps these records as failed jobs.
 func DeadLetter(subject string) QueueOption {
 	return queueFunc(func(c *consumeConfig) {
 		c.settings.DeadLetter = subject

@@ -25,12 +25,12 @@ type Delivery struct {
 func (d Delivery) Ack() { d.answer(wire.Consumed{Outcome: wire.OutcomeDone}) }
 
 // Nak tells the queue that processing the record has failed. Any worker gets it again after delay, or after the Backoff
-// of the queue if delay is 0. After MaxDeliveries it becomes a dead letter.
+// of the queue if delay is 0. After MaxDeliveries it becomes a failed job or a dead letter.
 func (d Delivery) Nak(delay time.Duration) {
 	d.answer(wire.Consumed{Outcome: wire.OutcomeRetry, Delay: wholeMs(delay)})
 }
 
-// Fail is Nak(0) with a reason. The reason appears in `tidewire consumer show` and in a dead letter.
+// Fail is Nak(0) with a reason. The reason appears in `tidewire consumer show` and in a failed job or dead letter.
 func (d Delivery) Fail(reason string) {
 	d.answer(wire.Consumed{Outcome: wire.OutcomeRetry, Reason: reason})
 }
@@ -68,8 +68,8 @@ func (d Delivery) KeepAlive() (stop func()) {
 	}
 }
 
-// Reject tells the queue that the record can never be processed. It becomes a dead letter, and reason is in its
-// headers. A queue without DeadLetter drops it, and only the log of the node says so.
+// Reject tells the queue that the record can never be processed. The queue keeps it as a failed job with this reason,
+// until `tidewire consumer redrive` runs it again. With DeadLetter it becomes a dead letter, and reason is in its headers.
 func (d Delivery) Reject(reason string) {
 	d.answer(wire.Consumed{Outcome: wire.OutcomeReject, Reason: reason})
 }

@@ -213,7 +213,7 @@ func (q *Queue) take(d *Delivery, atOnce bool) (ok, begun bool, err error) {
 				q.open = false
 				q.unread = 0
 				q.records.endLocked()
-			case p.isDoneLocked(&d.Record):
+			case p.isDoneLocked(&d.Record, &q.records.d):
 				// The application has acked this record already, so ack it again without delivering it.
 				p.held++
 				p.doneLocked(d.Offset)

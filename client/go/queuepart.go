@@ -31,11 +31,46 @@ type queuePart struct {
 // With a key, that holds only within a session. A new leader may have repeated an older record of the key, so this one
 // has to follow. But a copy that was sent because the answer was late must not reach the application: another worker
 // may have the next record of the key by now.
-func (p *queuePart) isDoneLocked(r *Record) bool {
+func (p *queuePart) isDoneLocked(r *Record, in *delivered) bool {
 	if len(r.Key) == 0 {
 		return p.ackedBeforeLocked(span{r.Offset, r.Offset + 1}, r.stored)
 	}
+	if in.anew.contains(r.Offset) {
+		p.acked[0].remove(span{r.Offset, r.Offset + 1})
+		p.acked[1].remove(span{r.Offset, r.Offset + 1})
+		return false
+	}
 	return p.acked[0].contains(r.Offset) || p.acked[1].contains(r.Offset)
+}
+
+// settledAcksLocked returns the remembered acks in r that the node has answered. If a first delivery of such a record
+// arrives after that answer, it is no late copy: a redrive has reopened the record.
+func (p *queuePart) settledAcksLocked(r span) (settled spans) {
+	acked := p.acked[0].within(r)
+	for _, older := range p.acked[1].within(r) {
+		acked.add(older)
+	}
+	if len(acked) == 0 {
+		return nil
+	}
+	open := p.done.within(r)
+	for _, a := range p.unsettled {
+		if a.outcome == wire.OutcomeDone && !a.refused {
+			open.add(a.span)
+		}
+	}
+	for _, part := range acked {
+		for _, o := range open.within(part) {
+			if part.start < o.start {
+				settled = append(settled, span{part.start, o.start})
+			}
+			part.start = o.end
+		}
+		if part.start < part.end {
+			settled = append(settled, part)
+		}
+	}
+	return settled
 }
 
 // ackedLocked remembers a record with a key for isDoneLocked.
@@ -144,6 +179,9 @@ func (p *queuePart) onRecords(s *memberSession, f wire.Frame) (*delivered, error
 		return nil, err
 	}
 	d := &delivered{header: h.Records, runs: runs, deliveries: h.Deliveries}
+	if h.Deliveries == 1 {
+		d.anew = p.settledAcksLocked(span{h.Records.First, h.Records.Next})
+	}
 	s.noteRunsLocked(d)
 	p.sendAgainLocked(span{h.Records.First, h.Records.Next})
 	if p.q.onDemand || p.q.paused {

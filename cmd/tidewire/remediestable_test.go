@@ -43,8 +43,10 @@ var remedies = []remedy{
 	}},
 	{kind: "consumer-stuck", form: "consumer seek --partition --stream", slow: true, plant: (*patient).crashingGroup},
 	{kind: "consumer-stuck", form: "consumer reject --partition --stream", slow: true, plant: (*patient).failingJob},
-	{kind: "consumer-dropping", form: "consumer seek --stream", slow: true, atOnce: true, plant: rejectedJobs()},
-	{kind: "consumer-dead-letters", form: "consumer redrive", slow: true, atOnce: true, plant: rejectedJobs(client.DeadLetter("dead.orders"))},
+	{kind: "consumer-dropping", form: "consumer seek --stream", slow: true, atOnce: true, plant: rejectedJobs("--discard-failed")},
+	{kind: "consumer-failed-jobs", form: "consumer redrive", atOnce: true, plant: (*patient).failedJob},
+	{kind: "consumer-failed-jobs", form: "consumer discard", atOnce: true, plant: (*patient).failedJob},
+	{kind: "consumer-dead-letters", form: "consumer redrive", slow: true, atOnce: true, plant: rejectedJobs("--dead-letter dead.orders")},
 	{kind: "consumer-imported", form: "consumer confirm", atOnce: true, plant: (*patient).importedGroups},
 	{kind: "consumer-no-stream", form: "consumer rm", about: "consumer billing", atOnce: true, plant: func(p *patient) {
 		p.do("stream create orders", "pub orders a", "sub orders --as billing --count 1", "stream rm orders --yes")
@@ -222,12 +224,20 @@ func (p *patient) failingJob() {
 	p.then = func(string) { p.receives(acked, 1) }
 }
 
+func (p *patient) failedJob() {
+	p.do("stream create orders", "pub orders bad --key k", "consumer create mailers --queue --filter orders",
+		"consumer reject mailers 0 --reason no-template --yes")
+	p.says("why", `at offset 0 with the key "k": "no-template"`)
+	p.work(func(client.Delivery) error { return nil })
+}
+
 // rejectedJobs has a worker reject 20 jobs. One older job is still unacked, 9 newer ones wait, and the leaders change.
 // After the remedy, a fixed worker must get all 30.
-func rejectedJobs(options ...client.QueueOption) func(*patient) {
+func rejectedJobs(setting string) func(*patient) {
 	return func(p *patient) {
 		p.grow(3)
-		p.do("stream create orders --partitions 3", "stream create dead --partitions 2")
+		p.do("stream create orders --partitions 3", "stream create dead --partitions 2",
+			"consumer create mailers --queue --filter orders "+setting)
 		c, retried, acked := p.connect(), make(chan string, 1000), make(chan string, 1000)
 		p.publish(c, 0, 1)
 		stop := p.work(func(d client.Delivery) error {
@@ -238,19 +248,19 @@ func rejectedJobs(options ...client.QueueOption) func(*patient) {
 				d.Reject("no such template")
 			}
 			return nil
-		}, options...)
+		})
 		p.receives(retried, 2) // so the others are two seconds newer
 		p.publish(c, 1, 21)
 		waitFor(p.t, "20 rejections", func() bool { return strings.Contains(p.ok("why"), "ed 20 records") })
 		stop()
 		p.publish(c, 21, 30)
 		p.do("cluster transfer orders", "cluster transfer dead")
-		if len(options) > 0 {
+		if strings.HasPrefix(setting, "--dead-letter") {
 			p.do("consumer redrive mailers --count 1 --yes")
 			p.says("why", "dead-lettered 20 records")
 		}
 		p.then = func(string) {
-			p.work(func(d client.Delivery) error { acked <- string(d.Value); return nil }, options...)
+			p.work(func(d client.Delivery) error { acked <- string(d.Value); return nil })
 			p.receives(acked, 30)
 		}
 	}

@@ -8,11 +8,21 @@ import (
 )
 
 // Apply applies the commands of a control entry. Error: ErrFormat. The state must not be used after that.
-func (s *State) Apply(data []byte) error { return s.ApplyPlacing(data, func(_, _ *Consumer) {}) }
+func (s *State) Apply(data []byte) error {
+	return s.ApplyWatched(data, Watcher{Placed: func(_, _ *Consumer) {}, Reopened: func(*Consumer, []Range) {}})
+}
 
-// ApplyPlacing applies the commands as Apply does, and calls placed for each consumer that Bind creates or Seek moves.
-// before is the consumer before the seek, which has another ID, or nil.
-func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) error {
+// Watcher learns of some changes while they are applied. All its fields must be set.
+type Watcher struct {
+	// Placed is called for each consumer that Bind creates or Seek moves. before is the consumer before the seek, which
+	// has another ID, or nil.
+	Placed func(c, before *Consumer)
+	// Reopened is called with the records that a redrive has reopened. It must pass them to the consumer's Queue.
+	Reopened func(c *Consumer, all []Range)
+}
+
+// ApplyWatched applies the commands as Apply does, and calls w.
+func (s *State) ApplyWatched(data []byte, w Watcher) error {
 	d := decoder{b: data}
 	if v := d.byte(); v != version {
 		d.fail("commands of version %d, this binary reads %d", v, version)
@@ -58,7 +68,7 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 				c.Since = int64(since)
 			}
 		case opBind:
-			s.bind(&d, placed)
+			s.bind(&d, w.Placed)
 		case opStart:
 			s.addStart(&d)
 		case opFence:
@@ -82,7 +92,7 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 			start := d.number()
 			count := d.number()
 			if d.err == nil && c != nil && start+count >= start {
-				c.finish(Range{start, start + count})
+				c.pass(Range{start, start + count})
 			}
 		case opFailed:
 			c := s.byID[d.number()]
@@ -107,8 +117,9 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 					PausedUntil: c.PausedUntil,
 					Since:       c.Since,
 					Binding:     c.Binding,
+					jobs:        c.jobs.below(offset),
 				})
-				placed(s.byName[c.Name], c)
+				w.Placed(s.byName[c.Name], c)
 			}
 		case opLost:
 			c := s.byID[d.number()]
@@ -132,6 +143,8 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 			if d.err == nil && c != nil {
 				s.drop(c)
 			}
+		case opKeep, opFinish, opRedrive, opReopen, opDiscard, opLoseFailed:
+			s.applyToJobs(op, &d, w.Reopened)
 		default:
 			d.fail("command %d", op)
 		}
@@ -154,6 +167,9 @@ func (s *State) configure(name string, offset uint64, config wire.ConsumerConfig
 func (c *Consumer) setConfig(config wire.ConsumerConfig) {
 	c.Committed = c.Committed && slices.Equal(c.Config.Filters, config.Filters)
 	c.Config = config
+	if config.Kind != wire.KindQueue {
+		c.jobs = failedJobs{}
+	}
 }
 
 // commit sets the offset of a consumer group, which it creates if necessary.
@@ -192,6 +208,18 @@ func (s *State) put(c *Consumer) {
 func (s *State) drop(c *Consumer) {
 	delete(s.byID, c.ID)
 	delete(s.byName, c.Name)
+}
+
+// pass marks the records of r as done, except those that a redrive has reopened. A queue covers records that are done
+// already with its ranges, and a redrive may have reopened one of them since.
+func (c *Consumer) pass(r Range) {
+	if !c.jobs.reopened.overlaps(r) {
+		c.finish(r)
+		return
+	}
+	for _, part := range c.jobs.reopened.missing(r) {
+		c.finish(part)
+	}
 }
 
 // finish adds r to what is done, and raises the floor if r touches it.

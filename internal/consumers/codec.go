@@ -92,8 +92,15 @@ func appendMs(b []byte, v time.Duration) []byte {
 	return binary.AppendUvarint(b, uint64(min(max(v.Milliseconds(), 0), math.MaxUint32)))
 }
 
+// discardsBit in the byte of a consumer's kind stands for wire.ConsumerConfig.DiscardFailed.
+const discardsBit = 0x80
+
 func appendConfig(b []byte, c *wire.ConsumerConfig) []byte {
-	b = binary.AppendUvarint(append(b, byte(c.Kind)), uint64(len(c.Filters)))
+	kind := byte(c.Kind)
+	if c.DiscardFailed {
+		kind |= discardsBit
+	}
+	b = binary.AppendUvarint(append(b, kind), uint64(len(c.Filters)))
 	for _, f := range c.Filters {
 		b = appendString(b, f)
 	}
@@ -106,7 +113,9 @@ func appendConfig(b []byte, c *wire.ConsumerConfig) []byte {
 }
 
 func (d *decoder) config() (c wire.ConsumerConfig) {
-	c.Kind = wire.ConsumerKind(d.byte())
+	kind := d.byte()
+	c.Kind = wire.ConsumerKind(kind &^ discardsBit)
+	c.DiscardFailed = kind&discardsBit != 0
 	for range d.count() {
 		c.Filters = append(c.Filters, d.string())
 	}
@@ -148,4 +157,42 @@ func (d *decoder) failure(base uint64) Failure {
 		d.fail("impossible failure of %d records from offset %d", f.Count, f.Offset)
 	}
 	return f
+}
+
+// span reads the start and the length of a range that is not empty.
+func (d *decoder) span() Range {
+	start := d.number()
+	r := Range{start, start + d.number()}
+	if d.err == nil && r.Empty() {
+		d.fail("impossible range from offset %d", start)
+	}
+	return r
+}
+
+// appendRanges appends a set. The start of each range is written relative to the end of the one before.
+func appendRanges(b []byte, s ranges) []byte {
+	b = binary.AppendUvarint(b, uint64(len(s)))
+	at := uint64(0)
+	for _, r := range s {
+		b = binary.AppendUvarint(b, r.Start-at)
+		b = binary.AppendUvarint(b, r.End-r.Start)
+		at = r.End
+	}
+	return b
+}
+
+func (d *decoder) ranges() (s ranges) {
+	at := uint64(0)
+	for range d.count() {
+		relative := d.span()
+		r := Range{at + relative.Start, at + relative.End}
+		touches := len(s) > 0 && r.Start == at
+		if d.err != nil || touches || r.End <= at {
+			d.fail("impossible range after offset %d", at)
+			return nil
+		}
+		s = append(s, r)
+		at = r.End
+	}
+	return s
 }

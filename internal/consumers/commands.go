@@ -65,7 +65,7 @@ func (c *Commands) Mark(id uint64, mark string) {
 	c.b = appendString(c.b, mark)
 }
 
-// Done marks the records of r as processed by the consumer.
+// Done marks the records of r as processed by the consumer, except those that a redrive has reopened; see Finish.
 func (c *Commands) Done(id uint64, r Range) { c.numbers(opDone, id, r.Start, r.End-r.Start) }
 
 // Failed records failed deliveries.
@@ -78,7 +78,7 @@ func (c *Commands) Failed(id uint64, f *Failure) {
 	c.b = appendFailure(c.b, f, 0)
 }
 
-// Seek moves the consumer to an offset, and discards its progress.
+// Seek moves the consumer to an offset, and discards its progress. The failed jobs below the offset stay.
 func (c *Commands) Seek(id, offset uint64) { c.numbers(opSeek, id, offset) }
 
 // Commit sets the floor of a consumer group, forward or back, and its Metadata. If there is no consumer with this name,

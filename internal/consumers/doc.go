@@ -17,6 +17,12 @@
 // A consumer group also has one failure that covers all its unprocessed records. Its Reason names the member that last
 // got the partition.
 //
+// # Failed jobs
+//
+// A queue can keep a job that has failed for good. The job counts as done, and is also in the set of failed jobs, with
+// the newest reasons. A redrive reopens records: they are not done any more, so the floor may fall, and the consumer
+// keeps its ID. The command "done" passes over reopened records, because its range may be older than the redrive.
+//
 // # Commands
 //
 // A control entry of the partition holds commands. Integers are uvarints, and strings and lists begin with their length:
@@ -38,10 +44,20 @@
 //	 14 bind      | Offset | Until | Fresh bool | Name string | Config | Binding     follows the catalog; 1 and 12 then do nothing
 //	 15 fence     | Revision                          no leader may serve with an older revision of the stream
 //	 16 start     | Change | Offset | unused Changes   sets where consumers without state begin; see State.Start
+//	 17 keep      | ID | Reason                       makes records failed jobs
+//	 18 finish    | ID | Offset | Count               marks records as processed, also reopened ones
+//	 19 redrive   | ID | Ranges                       reopens the failed jobs among these records
+//	 20 reopen    | ID | Ranges                       reopens the records that are done, for dead letters
+//	 21 discard   | ID | Ranges                       ends failed jobs
+//	 22 lose      | ID | Offset                       ends the failed jobs below this offset, and counts them as lost
 //
 //	Config   Kind u8 | Filters | AckWait ms | MaxDeliveries | Backoff ms… | DeadLetter string | Expire ms
 //	Binding  Definition | Revision | Dormant bool
 //	Failure  Offset | Count | Deliveries | Due, Unix ms | Rejected u8 | Reason string
+//	Reason   Offset | Count | Deliveries | Text string
+//	Ranges   a list; each: Gap after the range before | Count
+//
+// The highest bit of Kind is DiscardFailed. It needs data format 22, as do the commands from 16 on.
 //
 // IDs count up from 1 and are never used again, so a command with the ID from before a removal or a seek does nothing.
 // Commands never fail: one that does not fit the state changes nothing. A build that does not know the version or a
@@ -67,4 +83,6 @@
 //	7        a consumer has or had a Binding            Binding                              how many IDs such consumers got
 //	8        there is a fence                                                                its Revision
 //	9        there is a start                                                                the starts: Change, Offset
+//	10       a queue has failed jobs or DiscardFailed,  failed Ranges | reopened Ranges |
+//	         or was redriven                            redrives | Reasons
 package consumers

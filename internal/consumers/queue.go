@@ -37,6 +37,9 @@ const (
 //
 // Methods with a *Commands append to it the changes of the state. The caller replicates that.
 type Queue struct {
+	// KeepsFailed reports whether a job that fails for good stays as a failed job. nil: it does not.
+	KeepsFailed func() bool
+
 	consumer *Consumer
 
 	// The position in the log.
@@ -58,7 +61,12 @@ type Queue struct {
 	runs    int               // the number of ranges in keys
 	blocked int               // the number of records in keys
 
+	// The records that a redrive has reopened (reopened.go).
+	again      ranges // those that were not offered yet
+	readsAgain bool   // the caller's read begins at the first of them, or before it
+
 	// The changes of the state that are not in a Commands yet.
+	missing  []Range // reopened records that a read has not found, to be marked as done
 	gaps     []Range // unwanted records before those that wait, to be marked as done
 	failures []Failure
 
@@ -143,18 +151,25 @@ func NewQueue(c *Consumer) *Queue {
 		tail:     c.Floor,
 		keys:     make(map[uint64]ranges),
 		dead:     make(map[uint64]string),
+		again:    slices.Clone(c.jobs.reopened),
 	}
 }
 
 // Join adds a worker.
-func (q *Queue) Join(w *Worker) { q.workers = append(q.workers, w) }
+func (q *Queue) Join(w *Worker) {
+	q.workers = append(q.workers, w)
+	q.readsAgain = false // the next read may be for its claims
+}
 
 // InFlight returns how many records workers have, and how many wait for a retry, their delay or an earlier record of
 // their key.
 func (q *Queue) InFlight() (held, waiting int) { return q.held, len(q.live) - q.held + q.blocked }
 
-// Full reports whether the queue has reached MaxOpen or MaxRuns, and so takes no later records.
-func (q *Queue) Full() bool { return len(q.live) >= MaxOpen || q.runs >= MaxRuns }
+// Full reports whether the queue has reached MaxOpen, MaxRuns or MaxFailedRanges, and so takes no later records.
+func (q *Queue) Full() bool { return q.crowded() || q.consumer.FullOfFailed() }
+
+// crowded reports whether the queue has reached MaxOpen or MaxRuns.
+func (q *Queue) crowded() bool { return len(q.live) >= MaxOpen || q.runs >= MaxRuns }
 
 // ReasonMemberLost is the stored reason of a failure if the worker was lost. The log has no other mark of that.
 const ReasonMemberLost = "the connection of the member was lost"
@@ -180,9 +195,19 @@ func (q *Queue) Leave(w *Worker, lost bool, now int64, out *Commands) {
 // Next returns the offset from which the caller has to read, to deliver records. ok is false if there is nothing to do
 // before Wake, or until a worker has room or there are later records.
 func (q *Queue) Next(now int64) (offset uint64, ok bool) {
+	offset, ok = q.firstToRead(now)
+	q.readsAgain = ok && len(q.again) > 0 && offset <= q.again[0].Start
+	return offset, ok
+}
+
+func (q *Queue) firstToRead(now int64) (offset uint64, ok bool) {
 	q.wanted = q.room(now)
 	if q.wanted == 0 {
 		return 0, false
+	}
+	// A read must not begin after a record that was not offered, because the queue would skip that record.
+	if len(q.again) > 0 && q.again[0].Start <= q.Unoffered() && !q.crowded() {
+		return q.again[0].Start, true
 	}
 	// Records that were offered before come first. The queue keeps no payloads, so the caller reads them again.
 	for ; q.scanFrom < len(q.live); q.scanFrom++ {
@@ -227,6 +252,9 @@ func (q *Queue) restWorker(w *Worker, now int64) {
 // Offer tells the queue of the next record that it wants, with the hash of its key; 0: none. Offsets must ascend. A
 // record that was offered before is ignored. more is false if the workers have no room for records after this one.
 func (q *Queue) Offer(offset, key uint64, now int64) (more bool) {
+	if q.consumer.jobs.reopened.has(offset) {
+		return q.offerAgain(offset, key, now)
+	}
 	if offset < q.next || q.consumer.Next(offset) != offset {
 		// The record was offered before, or the replicated state has it as done.
 		return true
@@ -239,12 +267,8 @@ func (q *Queue) Offer(offset, key uint64, now int64) (more bool) {
 	from := q.tail
 	q.next = offset + 1
 	q.tail = offset + 1
-	if later, taken := q.keys[key]; taken { // the record has to wait for an earlier one of its key
-		q.runs -= len(later)
-		later.add(Range{offset, offset + 1})
-		q.runs += len(later)
-		q.keys[key] = later
-		q.blocked++
+	if _, taken := q.keys[key]; taken {
+		q.block(offset, key)
 		// q.keys holds only offsets, so it cannot remember the unwanted records before this one as record.from does.
 		// They are marked as done separately.
 		if from < offset {
@@ -260,6 +284,16 @@ func (q *Queue) Offer(offset, key uint64, now int64) (more bool) {
 		q.wanted--
 	}
 	return q.wanted > 0
+}
+
+// block makes a record wait for the one of its key that is in live.
+func (q *Queue) block(offset, key uint64) {
+	later := q.keys[key]
+	q.runs -= len(later)
+	later.add(Range{offset, offset + 1})
+	q.runs += len(later)
+	q.keys[key] = later
+	q.blocked++
 }
 
 // admit adds a record to live. It must be the first one of its key.
@@ -293,6 +327,9 @@ func (q *Queue) admit(r record) *record {
 // that do not match the filters, because the queue has not seen those that were not offered yet.
 func (q *Queue) Left(r Range) []Range {
 	left := q.consumer.Left(max(r.Start, q.next), r.End)
+	if passed := (Range{r.Start, min(r.End, q.next)}); !passed.Empty() {
+		left = append(left, q.again.within(passed)...)
+	}
 	for i, _ := q.find(r.Start); i < len(q.live) && q.live[i].offset < r.End; i++ {
 		if rec := &q.live[i]; rec.worker == nil {
 			left = append(left, Range{rec.offset, rec.offset + 1})
@@ -344,12 +381,16 @@ func (q *Queue) Exist(r Range, exists func(offset uint64) bool, out *Commands) {
 			continue
 		}
 		q.finish(i, i+1, out)
+		if len(q.consumer.jobs.reopened) > 0 { // the next record of the key may have a lower offset
+			i, _ = q.find(r.Start)
+		}
 	}
 }
 
 // Skip tells the queue that it wants no more records below to. The caller must call it after the last Offer of those
 // records.
 func (q *Queue) Skip(to uint64, out *Commands) {
+	q.endRead(to, out)
 	q.noteGaps(out)
 	refused := q.refused
 	q.refused = false

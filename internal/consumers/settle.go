@@ -22,6 +22,9 @@ func (q *Queue) finish(i, j int, out *Commands) {
 		if r.dead {
 			delete(q.dead, r.offset)
 		}
+		if q.consumer.jobs.reopened.has(r.offset) {
+			out.Finish(q.consumer, Range{r.offset, r.offset + 1})
+		}
 		if r.from != done.End {
 			// An offset between the two records may still be open, so it must not be covered: begin a new range.
 			out.Done(q.consumer.ID, done)
@@ -36,7 +39,7 @@ func (q *Queue) finish(i, j int, out *Commands) {
 	for _, r := range successors {
 		q.admit(r)
 	}
-	if len(q.live) == 0 { // all offered records are done
+	if len(q.live) == 0 && len(q.consumer.jobs.reopened) == 0 { // all offered records are done
 		// One range from 0 lets the floor rise at once, whatever the state still lacks below q.tail.
 		done = Range{0, q.tail}
 	}
@@ -68,8 +71,12 @@ func (q *Queue) nextOfKey(key uint64) (offset uint64, ok bool) {
 	return offset, true
 }
 
-// unblock marks those records of r as done that wait for an earlier record of their key.
+// unblock marks those records of r as done that wait for an earlier record of their key, or that are reopened and
+// were not offered.
 func (q *Queue) unblock(r Range, out *Commands) {
+	for _, done := range q.again.remove(r) {
+		out.Finish(q.consumer, done)
+	}
 	var all []Range
 	for key, later := range q.keys {
 		q.runs -= len(later)
@@ -81,7 +88,7 @@ func (q *Queue) unblock(r Range, out *Commands) {
 	slices.SortFunc(all, func(a, b Range) int { return cmp.Compare(a.Start, b.Start) })
 	for _, done := range all {
 		q.blocked -= int(done.End - done.Start)
-		out.Done(q.consumer.ID, done)
+		out.Finish(q.consumer, done)
 	}
 }
 
@@ -267,11 +274,17 @@ func (q *Queue) Expire(now int64, out *Commands) {
 	q.noteFailures(out)
 }
 
-// Dead is a record that becomes a dead letter.
+// Dead is a record that becomes a dead letter or a failed job.
 type Dead struct {
 	Offset     uint64
 	Deliveries uint32
 	Reason     string
+	Round      uint64 // see Consumer.Round
+}
+
+// AsReason returns the reason under which a queue keeps the record as a failed job.
+func (d Dead) AsReason() Reason {
+	return Reason{Range: Range{d.Offset, d.Offset + 1}, Deliveries: d.Deliveries, Text: d.Reason}
 }
 
 // Dead returns the records that the caller has to publish as dead letters, at most limit. It then has to call Buried
@@ -282,17 +295,30 @@ func (q *Queue) Dead(limit int) (all []Dead) {
 	}
 	for i := 0; i < len(q.live) && len(all) < limit; i++ {
 		if r := &q.live[i]; r.dead {
-			all = append(all, Dead{Offset: r.offset, Deliveries: r.deliveries, Reason: q.dead[r.offset]})
+			all = append(all, q.deadOf(r))
 		}
 	}
 	return all
 }
 
-// Buried marks the record at offset as done, after the caller has published its dead letter.
+func (q *Queue) deadOf(r *record) Dead {
+	return Dead{Offset: r.offset, Deliveries: r.deliveries, Reason: q.dead[r.offset], Round: q.consumer.Round(r.offset)}
+}
+
+// Buried marks the record at offset as done, after the caller has published its dead letter, if any. With KeepsFailed,
+// it becomes a failed job.
 func (q *Queue) Buried(offset uint64, out *Commands) {
 	if i, found := q.find(offset); found && q.live[i].dead {
-		q.finish(i, i+1, out)
+		q.end(i, out)
 	}
+}
+
+// end finishes live[i]. If the record is dead and the queue keeps such jobs, it becomes a failed job.
+func (q *Queue) end(i int, out *Commands) {
+	if r := &q.live[i]; r.dead && q.KeepsFailed != nil && q.KeepsFailed() {
+		out.Keep(q.consumer.ID, q.deadOf(r).AsReason())
+	}
+	q.finish(i, i+1, out)
 }
 
 // Settle applies a worker's answer, such as an ack, to the records of r. held is false if the worker has none of them,
@@ -320,8 +346,10 @@ func (q *Queue) Settle(w *Worker, r Range, c *wire.Consumed, now int64, out *Com
 		got += j - i
 		switch c.Outcome {
 		case wire.OutcomeDone:
+			first := q.live[i].offset
 			q.finish(i, j, out)
-			continue // the next record is at i now
+			i, _ = q.find(first) // a reopened record of one of their keys may have come before them
+			continue
 		case wire.OutcomeExtend:
 			until := now + cmp.Or(c.Delay.Milliseconds(), q.ackWait())
 			for k := range q.live[i:j] {

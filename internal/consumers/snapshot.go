@@ -55,6 +55,9 @@ func (s *State) Snapshot() []byte {
 		if v >= bindingVersion {
 			b = appendBinding(b, c.Binding)
 		}
+		if v >= jobsVersion {
+			b = appendFailedJobs(b, &c.jobs)
+		}
 	}
 	if v >= bindingVersion {
 		b = binary.AppendUvarint(b, s.bound)
@@ -72,6 +75,11 @@ func (s *State) empty() bool { return s.last == 0 && s.fence == 0 && len(s.start
 
 // version returns the lowest version of a snapshot that can hold the state.
 func (s *State) version() byte {
+	for _, c := range s.byID {
+		if c.jobs.used() || c.Config.DiscardFailed {
+			return jobsVersion
+		}
+	}
 	if len(s.starts) > 0 {
 		return startsVersion
 	}
@@ -109,8 +117,8 @@ func (s *State) Restore(data []byte) error {
 	}
 	d := decoder{b: data}
 	v := d.byte()
-	if v < version || v > startsVersion {
-		d.fail("a state of version %d, this binary reads up to %d", v, startsVersion)
+	if v < version || v > jobsVersion {
+		d.fail("a state of version %d, this binary reads up to %d", v, jobsVersion)
 	}
 	next := State{last: d.number()}
 	before := uint64(0)
@@ -139,6 +147,9 @@ func (s *State) Restore(data []byte) error {
 		}
 		if v >= bindingVersion {
 			c.Binding = d.binding()
+		}
+		if v >= jobsVersion {
+			d.failedJobs(c)
 		}
 		outOfOrder := c.ID <= before || c.ID > next.last || next.byName[c.Name] != nil
 		if d.err == nil && outOfOrder {

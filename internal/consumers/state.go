@@ -27,6 +27,8 @@ const (
 	fenceVersion = 8
 	// startsVersion is the version of a snapshot with starts.
 	startsVersion = 9
+	// jobsVersion is the version of a snapshot in which a queue has failed jobs, discards them, or was redriven.
+	jobsVersion = 10
 
 	// The codes of the commands; see the package comment.
 	opConfigure = 1
@@ -45,6 +47,13 @@ const (
 	opBind      = 14
 	opFence     = 15
 	opStart     = 16
+
+	opKeep       = 17
+	opFinish     = 18
+	opRedrive    = 19
+	opReopen     = 20
+	opDiscard    = 21
+	opLoseFailed = 22
 )
 
 // State is the replicated state of the consumers of a partition. Only Apply, Skip and Restore change it.
@@ -83,6 +92,7 @@ type Consumer struct {
 
 	done   ranges    // the processed records above Floor; no range touches Floor
 	failed []Failure // ascending, without overlap; all at or above Floor, and none in done
+	jobs   failedJobs
 }
 
 // Failure says that Count records from Offset were delivered and not finished.

@@ -236,6 +236,15 @@ func FuzzState(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(c.Entries()[0], bound.Snapshot())
+	jobs := newJobs(f, 0, 0, 0, 0)
+	jobs.out.Keep(1, Reason{Range: Range{0, 3}, Deliveries: 2, Text: "no"})
+	jobs.out.Redrive(1, []Range{{1, 2}})
+	jobs.out.Reopen(1, []Range{{7, 9}})
+	jobs.out.Discard(1, []Range{{2, 3}})
+	jobs.out.LoseFailed(1, 0)
+	entry := jobs.out.Entries()[0]
+	jobs.apply()
+	f.Add(entry, jobs.state.Snapshot())
 	c.Commit("group", 300, "metadata")
 	if err := noted.Apply(c.Entries()[0]); err != nil {
 		f.Fatal(err)

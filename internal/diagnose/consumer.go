@@ -100,6 +100,9 @@ func Temporary(expire time.Duration) bool { return expire > 0 && expire <= aband
 
 // examineConsumer adds what is wrong with a consumer.
 func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
+	if tracksRedrives(c) {
+		return
+	}
 	examineImported(found, c)
 	here := s.servedHere(c)
 	if here == nil {
@@ -110,6 +113,7 @@ func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 		return
 	}
 	c = here
+	examineFailedJobs(found, c)
 	var own Findings
 	membersKeepExiting := s.failuresOf(c).exitsWithin(c.MostIdle.GetIdle().AsDuration())
 	awaitsExpiry := Temporary(c.Expire.AsDuration()) && len(c.Members) == 0 && !membersKeepExiting
@@ -234,6 +238,8 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 		// A member is about to join, so there is nothing to report.
 	case absent:
 		s.explainAbsent(found, c, failures)
+	case fullOfFailed(c):
+		// examineFailedJobs reports that.
 	case c.Full:
 		f := found.add(LevelProblem, "consumer-full", AboutConsumer(c),
 			"Queue %s is full: so many records wait that it delivers no later ones.", c.Name).
@@ -388,7 +394,11 @@ func (s *Snapshot) explainRecord(f *Finding, c *adminv1.Consumer, blocked []*adm
 	}
 	s.adviseRead(f, c, p, r.Offset)
 	text := "To dead-letter the record:"
-	if c.Queue.DeadLetter == "" {
+	switch {
+	case c.Queue.DeadLetter != "":
+	case c.Queue.CanKeepFailed && !c.Queue.DiscardFailed:
+		text = "To keep the record as a failed job:"
+	default:
 		text = "To drop the record; the queue keeps no dead letters:"
 	}
 	s.adviseSkip(f, c, text, "consumer", "reject", operand(c.Name), r.Offset, "--stream", p.Stream,
@@ -398,9 +408,9 @@ func (s *Snapshot) explainRecord(f *Finding, c *adminv1.Consumer, blocked []*adm
 // mostKey is how many bytes of a key a text shows.
 const mostKey = 100
 
-// DescribeRecord names an unfinished record and its failures, in a sentence without its full stop.
-func DescribeRecord(r *adminv1.UnfinishedRecord) string {
-	text := fmt.Sprintf("The record at offset %d", r.Offset)
+// describePlace returns the offset of a record, with its key or subject.
+func describePlace(r *adminv1.UnfinishedRecord) string {
+	text := fmt.Sprintf("at offset %d", r.Offset)
 	switch {
 	case len(r.Key) > mostKey:
 		text += fmt.Sprintf(" with a key that begins with %q", r.Key[:mostKey])
@@ -409,6 +419,12 @@ func DescribeRecord(r *adminv1.UnfinishedRecord) string {
 	case r.Subject != "":
 		text += " with the subject " + r.Subject
 	}
+	return text
+}
+
+// DescribeRecord names an unfinished record and its failures, in a sentence without its full stop.
+func DescribeRecord(r *adminv1.UnfinishedRecord) string {
+	text := "The record " + describePlace(r)
 	if r.Failures == 0 {
 		return text + " is not acked"
 	}
@@ -450,7 +466,7 @@ func (s *Snapshot) examineMembers(found *Findings, c *adminv1.Consumer) {
 		found.add(levelNote, "consumer-delayed", AboutConsumer(c), "Queue %s has %s.", c.Name, s.describeDelays(c, "")).
 			because("Its workers get a record when its delay is over. Later records with the same key wait for it.").
 			do("See its partitions:", "consumer", "show", operand(c.Name))
-	} else if c.Lag.GetRecords() == 0 && c.Lost == 0 {
+	} else if c.Lag.GetRecords() == 0 && c.Lost+c.Failed == 0 {
 		found.add(levelNote, "consumer-caught-up", AboutConsumer(c),
 			"Consumer %s has processed all records that match %s.", c.Name, prose.SomeNames(c.Filters)).
 			because("Its clients get only new records.").

@@ -139,7 +139,9 @@ func (s *Snapshot) examineDiscarded(found *Findings, c *adminv1.Consumer) {
 			because("Its workers have rejected them or failed on each delivery, and the queue keeps no dead letters.").
 			lastError(t).
 			do("Fix the worker. To keep such records, give the queue a dead-letter subject, or store a NATS consumer's advisories in a stream.")
-		if t.isOngoing() && t.exceeds(manyDiscarded, c) {
+		if c.Queue.GetDiscardFailed() {
+			f.because("Its setting discard_failed asks for that.")
+		} else if t.isOngoing() && t.exceeds(manyDiscarded, c) {
 			f.Level = LevelProblem
 		} else if t.Ago < FailureWindow && (t.About.Detail != wire.DetailTerminated || t.exceeds(manyDiscarded, c)) {
 			f.Level = levelWarning
@@ -163,7 +165,7 @@ func (s *Snapshot) examineDiscarded(found *Findings, c *adminv1.Consumer) {
 			f.Level = levelWarning
 		}
 		if c.Queue.GetDeadLetter() != "" { // a NATS consumer has advisories instead
-			f.do("Then publish the dead letters again:", "consumer", "redrive", operand(c.Name))
+			f.do("Then run the dead letters again:", "consumer", "redrive", operand(c.Name))
 		}
 	}
 }

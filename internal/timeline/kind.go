@@ -24,13 +24,14 @@ const (
 	RecordsDeleted     Kind = "records-deleted"
 	PartitionRecovered Kind = "partition-recovered"
 
-	ConsumerCreated  Kind = "consumer-created"
-	ConsumerChanged  Kind = "consumer-changed"
-	ConsumerPaused   Kind = "consumer-paused"
-	ConsumerResumed  Kind = "consumer-resumed"
-	ConsumerMoved    Kind = "consumer-moved"
-	ConsumerRedriven Kind = "consumer-redriven"
-	ConsumerRemoved  Kind = "consumer-removed"
+	ConsumerCreated   Kind = "consumer-created"
+	ConsumerChanged   Kind = "consumer-changed"
+	ConsumerPaused    Kind = "consumer-paused"
+	ConsumerResumed   Kind = "consumer-resumed"
+	ConsumerMoved     Kind = "consumer-moved"
+	ConsumerRedriven  Kind = "consumer-redriven"
+	ConsumerDiscarded Kind = "consumer-discarded"
+	ConsumerRemoved   Kind = "consumer-removed"
 
 	QuotaChanged       Kind = "quota-changed"
 	ACLAdded           Kind = "acl-added"
@@ -92,13 +93,14 @@ var kinds = map[Kind]traits{
 	RecordsDeleted:     {OfStream, "requested", "a deletion in stream {name} through NATS or Kafka"},
 	PartitionRecovered: {OfStream, "recovered", "a partition of stream {name}"},
 
-	ConsumerCreated:  {OfConsumer, "created", "consumer {name}"},
-	ConsumerChanged:  {OfConsumer, "changed", "consumer {name}"},
-	ConsumerPaused:   {OfConsumer, "paused", "consumer {name}"},
-	ConsumerResumed:  {OfConsumer, "resumed", "consumer {name}"},
-	ConsumerMoved:    {OfConsumer, "reset", "the position of consumer {name}"},
-	ConsumerRedriven: {OfConsumer, "started", "a redrive of consumer {name}"},
-	ConsumerRemoved:  {OfConsumer, "removed", "consumer {name}"},
+	ConsumerCreated:   {OfConsumer, "created", "consumer {name}"},
+	ConsumerChanged:   {OfConsumer, "changed", "consumer {name}"},
+	ConsumerPaused:    {OfConsumer, "paused", "consumer {name}"},
+	ConsumerResumed:   {OfConsumer, "resumed", "consumer {name}"},
+	ConsumerMoved:     {OfConsumer, "reset", "the position of consumer {name}"},
+	ConsumerRedriven:  {OfConsumer, "started", "a redrive of consumer {name}"},
+	ConsumerDiscarded: {OfConsumer, "discarded", "failed jobs of consumer {name}"},
+	ConsumerRemoved:   {OfConsumer, "removed", "consumer {name}"},
 
 	QuotaChanged:       {OfQuota, "changed", "the quota of {name}"},
 	ACLAdded:           {OfAccess, "added", "ACL {name}"},

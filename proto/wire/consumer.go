@@ -29,7 +29,10 @@ type ConsumerConfig struct {
 	MaxDeliveries uint32        // after that many deliveries a record becomes a dead letter; 0: never
 	// The delay after the first, second, … delivery that failed; the last one repeats; empty: the node's default.
 	Backoff    []time.Duration
-	DeadLetter string // the subject under which the node publishes dead letters; empty: it drops them
+	DeadLetter string // the subject under which the node publishes dead letters; empty: the queue keeps failed jobs
+	// DiscardFailed makes a queue without DeadLetter drop a job that has failed for good. No frame has this field: only
+	// the admin API sets it.
+	DiscardFailed bool `json:",omitempty"`
 
 	Expire time.Duration // the node forgets the consumer after this time without members; 0: never
 }

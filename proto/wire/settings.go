@@ -15,6 +15,9 @@ const (
 	SettingBackoff       SettingBits = 4
 	SettingDeadLetter    SettingBits = 8
 	SettingExpire        SettingBits = 16
+
+	// SettingDiscardFailed is in no frame, and Unset leaves it out. See ConsumerConfig.DiscardFailed.
+	SettingDiscardFailed SettingBits = 128
 )
 
 // Unset returns the settings that are zero or empty.

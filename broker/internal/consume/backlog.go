@@ -33,7 +33,7 @@ func (cs *Consumers) WatchBacklogs() {
 }
 
 // CountBacklogs counts the lag of consumers in the partitions that this node leads. The Config.MetricStreams consumers
-// with the most lag get a series each, and the others share one.
+// with the most lag and failed jobs get a series each, and the others share one.
 func (cs *Consumers) CountBacklogs() {
 	budget := int64(backlogBytes)
 	type key struct{ stream, consumer string }
@@ -57,6 +57,7 @@ func (cs *Consumers) CountBacklogs() {
 				found[k] = &telemetry.Backlog{Stream: k.stream, Consumer: k.consumer}
 			}
 			found[k].Add(s.Left, s.Oldest)
+			found[k].Failed += s.Failed
 			if found[k].Oldest == s.Oldest {
 				found[k].OldestDelay = s.OldestDelay
 			}
@@ -79,13 +80,14 @@ func (cs *Consumers) CountBacklogs() {
 		all = append(all, *b)
 	}
 	slices.SortFunc(all, func(a, b telemetry.Backlog) int {
-		return cmp.Or(cmp.Compare(b.Records, a.Records), cmp.Compare(a.Stream, b.Stream),
+		return cmp.Or(cmp.Compare(b.Records+b.Failed, a.Records+a.Failed), cmp.Compare(a.Stream, b.Stream),
 			cmp.Compare(a.Consumer, b.Consumer))
 	})
 	if len(all) > maxSeries {
 		others := telemetry.Backlog{Stream: telemetry.OtherStreams, Consumer: telemetry.OtherStreams}
 		for _, b := range all[maxSeries:] {
 			others.Add(b.Records, b.Oldest)
+			others.Failed += b.Failed
 		}
 		all = append(all[:maxSeries], others)
 	}

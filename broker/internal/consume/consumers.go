@@ -73,6 +73,8 @@ func New(nodeEnv *env.Env, ps *peer.Peers, rs *replica.Replicas) *Consumers {
 	peer.Handle(cs.peers, peer.AskConsumers, cs.consumersAndLeads)
 	peer.Handle(cs.peers, peer.AskOffsets, cs.offsetsHere)
 	peer.Handle(cs.peers, peer.AskRedrive, cs.redriveHere)
+	peer.Handle(cs.peers, peer.AskJobs, cs.jobsHere)
+	peer.Handle(cs.peers, peer.AskReopen, cs.reopenHere)
 	peer.Handle(cs.peers, peer.AskSave, cs.saveHere)
 	peer.Handle(cs.peers, peer.AskRestoreConsumer, cs.restoreHere)
 	peer.Handle(cs.peers, peer.AskMirrorConsumers, cs.mirrorHere)

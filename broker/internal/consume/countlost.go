@@ -66,6 +66,9 @@ func (p *Partition) CountLost(from, to storage.Offset) {
 			loss.sinceFloor += lost
 			loss.inexact = loss.inexact || until < r.End // the budget ran out, or a read failed
 		}
+		failed := p.countFailed(s.Name, consumers.Range{Start: max(uint64(from), loss.countedTo), End: uint64(to)})
+		part.Count.Lost.Add(failed)
+		loss.matched += failed
 		loss.countedTo = max(loss.countedTo, uint64(to))
 		if s.unmoved() {
 			unmoved++
@@ -85,6 +88,16 @@ func (p *Partition) inheritLossCountLocked(c *consumers.Consumer) {
 		p.lossCounts = maps.Clone(p.lossCounts)
 		p.lossCounts[c.ID] = loss
 	}
+}
+
+// countFailed returns the number of failed jobs that a queue has in r.
+func (p *Partition) countFailed(name string, r consumers.Range) uint64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if c := p.state.Consumer(name); c != nil {
+		return c.CountFailed(r)
+	}
+	return 0
 }
 
 // losesEachOffset reports whether a consumer with these filters surely loses a record for each offset that retention
@@ -109,7 +122,7 @@ func (p *Partition) describeLossLocked(s *State, c *consumers.Consumer) {
 		// A worker that holds a deleted record has its own copy and can still ack it, so that record is not lost.
 		ahead -= min(ahead, g.queue.CountHeld(s.Start))
 	}
-	s.Lost = c.Lost + ahead
+	s.Lost = c.Lost + ahead + c.CountFailed(consumers.Range{End: s.Start}) // see loseFailedLocked
 	// The count was taken before the deletion, and includes records that workers have acked since. So it is capped.
 	s.LostAtLeast = min(loss.matched, s.Lost)
 	if p.losesEachOffset(c.Config.Filters) {

@@ -17,7 +17,8 @@ import (
 )
 
 // A record of a queue is dead once a worker has rejected it, or it has used up its deliveries. The leader publishes a
-// copy, the dead letter, to the queue's dead-letter subject, and only then marks the record as done.
+// copy, the dead letter, to the queue's dead-letter subject, and only then marks the record as done. A queue without
+// that subject keeps the record as a failed job (failedjobs.go), or drops it.
 
 const (
 	// deadAtOnce is how many dead letters publishDeadLetters takes from the queue at a time.
@@ -44,6 +45,7 @@ func (g *group) publishDeadLetters() {
 		g.checkFiltersLocked()
 		dead := g.queue.Dead(deadAtOnce)
 		subject := g.consumer.Config.DeadLetter
+		keeps := p.keepsFailedLocked(g.consumer)
 		if len(dead) == 0 || g.ended {
 			g.deadLettering = false
 			g.closeUnusedLocked()
@@ -59,7 +61,13 @@ func (g *group) publishDeadLetters() {
 		}
 		oldestTimed := uint64(math.MaxUint64) // the lowest offset whose timestamp countDead has read
 		for _, d := range dead {
-			err := p.PublishDead(g.consumer, subject, d)
+			var err error
+			removed := false
+			if keeps {
+				removed, err = p.isRemoved(d.Offset)
+			} else {
+				err = p.PublishDead(g.consumer, subject, d)
+			}
 			if gap := replica.AsReadError(err); gap.Final() { // the record is deleted or lost
 				if g.loseDead(gap) {
 					break // the skip may have covered other entries of dead, so fetch the list again
@@ -73,18 +81,46 @@ func (g *group) publishDeadLetters() {
 				return
 			}
 			isOldest := d.Offset < oldestTimed
-			if timeRead := g.countDead(subject, d, isOldest); timeRead {
+			if !keeps && g.countDead(subject, d, isOldest) {
 				oldestTimed = d.Offset
 			}
-			p.mu.Lock()
-			if !g.ended {
-				g.queue.Buried(d.Offset, &p.commands)
-				p.flushLocked()
-				g.pumpLocked() // the next record of its key can be delivered
+			if !g.bury(d.Offset, keeps, removed) {
+				break
 			}
-			p.mu.Unlock()
 		}
 	}
+}
+
+// isRemoved reports whether a record is erased, has expired or is replaced by compaction. Such a record must not
+// become a failed job, whose reason may quote it. One that retention has deleted does, and then counts as lost.
+func (p *Partition) isRemoved(offset uint64) (bool, error) {
+	if p.part.Gapless() {
+		return false, nil
+	}
+	subject, err := p.subjectAt(offset, []string{">"})
+	if replica.AsReadError(err).Why == replica.Deleted {
+		return false, nil
+	}
+	return subject == "", err
+}
+
+// bury marks a dead record as done. keeps is what keepsFailedLocked returned before the caller handled the record. If
+// that has changed since, bury does nothing and returns false, so that the caller begins again.
+func (g *group) bury(offset uint64, keeps, removed bool) bool {
+	p := g.partition
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if g.ended || keeps != p.keepsFailedLocked(g.consumer) {
+		return false
+	}
+	if removed {
+		g.queue.Drop(offset, &p.commands)
+	} else {
+		g.queue.Buried(offset, &p.commands)
+	}
+	p.flushLocked()
+	g.pumpLocked() // the next record of its key can be delivered
+	return true
 }
 
 // retryDeadLetters starts publishDeadLetters again after deadRetry. deadLettering stays set until then, which keeps the
@@ -99,12 +135,25 @@ func (g *group) retryDeadLetters() {
 	})
 }
 
-// deadLetterOne publishes the dead letter of one record and marks the record as done, even if the queue has no worker.
+// deadLetterOne publishes the dead letter of one record and marks the record as done, or makes it a failed job, even if
+// the queue has no worker. The caller holds the lock on the name, which keeps a redrive from coming in between.
 func (p *Partition) deadLetterOne(c *consumers.Consumer, subject string, d consumers.Dead) error {
-	if err := p.PublishDead(c, subject, d); err != nil {
-		return err
+	p.mu.Lock()
+	keeps := p.keepsFailedLocked(c)
+	d.Round = c.Round(d.Offset)
+	p.mu.Unlock()
+	if !keeps {
+		if err := p.PublishDead(c, subject, d); err != nil {
+			return err
+		}
 	}
-	markDone := func(out *consumers.Commands) { out.Done(c.ID, consumers.Range{Start: d.Offset, End: d.Offset + 1}) }
+	markDone := func(out *consumers.Commands) {
+		if keeps {
+			out.Keep(c.ID, d.AsReason())
+		} else {
+			out.Finish(c, consumers.Range{Start: d.Offset, End: d.Offset + 1})
+		}
+	}
 	if err := p.Command(markDone); err != nil {
 		return err
 	}
@@ -139,7 +188,7 @@ func (g *group) loseDead(gap replica.ReadError) (more bool) {
 // the stream has not kept the record, there is nothing to copy. Error: *replica.ReadError if the record cannot be read.
 //
 // Each part of the letter has an ID, so a repetition stores nothing. A seek gives the consumer a new ID, and its records
-// can become dead letters again.
+// can become dead letters again. So can a record that a redrive has reopened, by its round.
 func (p *Partition) PublishDead(c *consumers.Consumer, subject string, d consumers.Dead) error {
 	if subject == "" {
 		p.node.Log.Warn("a record was dropped: its queue has no dead-letter subject", zap.String("consumer", c.Name),
@@ -160,8 +209,12 @@ func (p *Partition) PublishDead(c *consumers.Consumer, subject string, d consume
 	defer cancel()
 	for i := 0; i < len(batches) && err == nil; i++ {
 		// A restored stream repeats its number, its offsets and the IDs of its consumers, but not its creation time.
-		id := wire.IDOf(fmt.Sprintln("dead letter", subject, st.ID, st.Created, p.part.Number,
-			c.Name, c.ID, d.Offset, rec.Time, i, len(batches)))
+		name := fmt.Sprintln("dead letter", subject, st.ID, st.Created, p.part.Number,
+			c.Name, c.ID, d.Offset, rec.Time, i, len(batches))
+		if d.Round > 0 {
+			name += fmt.Sprint(d.Round)
+		}
+		id := wire.IDOf(name)
 		err = p.node.Forward(ctx, subject, rec.Key, batches[i], id[:]) // the key chooses the same partition for all parts
 	}
 	return err
@@ -195,6 +248,7 @@ func (p *Partition) reject(s *State, c *api.ConsumerChange) error {
 	p.mu.Lock()
 	consumer := p.consumerLocked(s.Name)
 	unprocessed := consumer != nil && d.Offset < s.High && consumer.Next(d.Offset) == d.Offset
+	kept := unprocessed && p.keepsFailedLocked(consumer)
 	if unprocessed {
 		d.Deliveries = consumer.Deliveries(d.Offset)
 	}
@@ -209,7 +263,7 @@ func (p *Partition) reject(s *State, c *api.ConsumerChange) error {
 	if subject == "" {
 		return err
 	}
-	s.Rejected = &api.Rejected{Subject: subject, Deliveries: d.Deliveries}
+	s.Rejected = &api.Rejected{Subject: subject, Deliveries: d.Deliveries, Kept: kept}
 	if c.Check {
 		return nil
 	}

@@ -48,8 +48,9 @@ func (p *Partition) resumeLetters(c *consumers.Consumer, dead []consumers.Failur
 // resumeLetter publishes one dead letter. It does nothing if this node does not lead, or if the queue is done with the
 // record.
 func (p *Partition) resumeLetter(c *consumers.Consumer, d consumers.Dead) error {
+	defer p.Claim(c.Name)()
 	p.mu.Lock()
-	stillNeeded := p.leads && p.state.Consumer(c.Name) == c && c.Next(d.Offset) == d.Offset
+	stillNeeded := p.leads && p.state.Consumer(c.Name) == c && c.Rejected(d.Offset)
 	config := c.Config
 	p.mu.Unlock()
 	if !stillNeeded || p.part.Gone.Load() {

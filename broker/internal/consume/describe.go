@@ -34,6 +34,7 @@ type State struct {
 	ID      uint64             `json:"-"` // of the consumer
 	left    []consumers.Range  // unfinished records, whether they match the filters or not
 	failure *consumers.Failure // of the oldest record of a queue that has failed
+	reason  consumers.Reason   // of the newest failed job; its range is empty if there is none
 	delays  bool               // the consumer honours the delays of records
 
 	// Processed counts the records that the consumer has passed, except lost ones. It serves to measure its rate.
@@ -84,6 +85,11 @@ func (p *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 		}
 		passed := c.Floor - part.SkippedIn(0, c.Floor) + s.Above
 		s.Processed = passed - min(passed, c.Lost)
+		s.Failed = c.CountFailed(consumers.Range{Start: start, End: high})
+		s.CanKeepFailed = p.canKeepFailed(c)
+		s.reason, _ = c.NewestReason()
+		s.FullOfFailed = c.FullOfFailed()
+		s.Full = s.FullOfFailed
 		s.Kafka = p.ofKafkaLocked(c)
 		s.Definition = c.Definition
 		p.describeLossLocked(&s, c)

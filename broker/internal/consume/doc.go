@@ -10,7 +10,8 @@
 //	members              member.go and group.go; ack.go stores their acks and commits in the log of the partition
 //	consumer groups      ownership.go, owners.go, recall.go, rejoin.go
 //	queues               queue.go, pump.go, frames.go; roster.go and claims.go after an election
-//	dead letters         deadletter.go, redrive.go; letters.go has their format
+//	dead letters         deadletter.go, redrive.go, reopen.go; letters.go has their format
+//	failed jobs          failedjobs.go; prunefailed.go ends those without a record
 //	results of Forward   sources.go, sourcewatch.go
 //	operators            ask.go asks all nodes, and answer.go answers with describe.go or change.go
 //	backups and mirrors  save.go, restore.go, mirror.go

@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -27,6 +28,7 @@ const (
 func (p *Partition) inspectBacklogs(all []State, budget *int64) {
 	for i := range all {
 		s := &all[i]
+		p.inspectFailed(s, budget)
 		late := s.Oldest != 0 && time.Since(time.UnixMilli(s.Oldest)) >= inspectAfter
 		keepsUp := !late && s.failure == nil
 		if s.Left == 0 || keepsUp {
@@ -60,6 +62,25 @@ func (p *Partition) inspectBacklogs(all []State, budget *int64) {
 		}
 		s.addFailure(p.part.Hides())
 	}
+}
+
+// inspectFailed sets s.NewestFailed if it can read that record. So it never shows the reason of an erased one.
+func (p *Partition) inspectFailed(s *State, budget *int64) {
+	why := s.reason
+	if why.Empty() {
+		return
+	}
+	scan := scanner{part: p.part, filters: s.Config.Filters, budget: budget}
+	scan.each([]consumers.Range{{Start: why.End - 1, End: why.End}}, func(subject string, rec *replica.Record) bool {
+		s.NewestFailed = &api.UnfinishedRecord{
+			Offset:    rec.Offset,
+			Subject:   subject,
+			Key:       bytes.Clone(rec.Key[:min(len(rec.Key), api.MaxListedKey)]),
+			Failures:  why.Deliveries,
+			LastError: why.Text,
+		}
+		return false
+	})
 }
 
 // addFailure adds the failures and the last error to s.OldestRecord. If that record could not be read and may be

@@ -147,27 +147,41 @@ func batchOf(large bool, subject string, key, value []byte, headers []wire.Heade
 	return b.Finish(0, false), nil
 }
 
-// letter is a dead letter that a redrive has read, and has not published again yet.
+// letter is a dead letter that a redrive or a search has read.
 type letter struct {
-	offset          uint64
-	stored          int64 // Unix ms
-	subject, reason string
-	key, batch      []byte // the batch has the record as it was
-	wanted          bool   // the redrive selects it, and it is valid
+	api.FailedJob        // as its headers describe it
+	stored        int64  // Unix ms
+	digest        []byte // of its record; see digestOf
+	batch         []byte // has the record as it was; only if the redrive may publish it
+	wanted        bool   // the redrive selects it, and it is valid
+	reopens       bool   // its queue has the record; see reopenOriginals
 }
 
 // letterOf returns the letter in the record at an offset; nil if it is not one of this queue, or only a second part.
 func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redrive) (*letter, error) {
-	l := &letter{offset: offset}
+	l := &letter{State: api.JobDeadLetter, LetterOffset: offset}
 	consumer := ""
 	part := ""
 	var headers []wire.Header
 	for h := range rec.Headers {
+		// A number that is not valid names no record with the letter's digest.
+		number := func(bits int) uint64 {
+			n, _ := strconv.ParseUint(string(h.Value), 10, bits)
+			return n
+		}
 		switch name := string(h.Name); {
 		case name == "Tidewire-Subject":
-			l.subject = string(h.Value)
+			l.Subject = string(h.Value)
 		case name == "Tidewire-Reason":
-			l.reason = string(h.Value)
+			l.Reason = string(h.Value[:min(len(h.Value), wire.MaxReason)])
+		case name == "Tidewire-Stream":
+			l.Stream = string(h.Value[:min(len(h.Value), wire.MaxSubject)])
+		case name == "Tidewire-Partition":
+			l.Partition = uint32(number(32))
+		case name == "Tidewire-Offset":
+			l.Offset = number(63)
+		case name == "Tidewire-Deliveries":
+			l.Deliveries = uint32(number(32))
 		case name == "Tidewire-Consumer":
 			consumer = string(h.Value)
 		case name == partHeader:
@@ -180,38 +194,40 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 		return nil, nil
 	}
 	// Anybody who may publish dead letters can name any subject in them. So only subjects that the queue gets count.
-	ofQueue := wire.ValidSubject(l.subject) == nil &&
-		slices.ContainsFunc(r.Filters, func(f string) bool { return wire.Match(f, l.subject) })
-	subjectChosen := r.Subject == "" || wire.Match(r.Subject, l.subject)
-	l.wanted = ofQueue && subjectChosen && strings.Contains(l.reason, r.Reason)
-	onlyCounts := r.Check && part == ""
-	if !l.wanted || onlyCounts {
+	ofQueue := wire.ValidSubject(l.Subject) == nil &&
+		slices.ContainsFunc(r.Filters, func(f string) bool { return wire.Match(f, l.Subject) })
+	if !ofQueue || !r.MaySelect(&l.FailedJob) {
 		return l, nil
 	}
 	key := rec.Key
 	value := rec.Value
 	if part != "" {
 		rest, err := secondHalf(p, offset, rec)
-		l.wanted = rest != nil
-		if !l.wanted {
+		if rest == nil {
 			return l, err
 		}
 		value = slices.Concat(value, rest)
 	}
 	if part == firstPacked {
 		packed := replica.FirstRecord(value)
-		l.wanted = packed != nil
-		if !l.wanted {
+		if packed == nil {
 			return l, nil
 		}
 		key = packed.Key
 		value = packed.Value
 		headers = slices.Collect(packed.Headers)
 	}
-	batch, err := originalBatch(part, l.subject, key, value, headers, rec.Time)
-	l.key = slices.Clone(key)
-	l.batch = batch
-	l.wanted = err == nil // no queue has made parts that are too large together
+	l.Key = slices.Clone(key)
+	l.wanted = r.Selects(&l.FailedJob)
+	if l.wanted && len(r.Origins) > 0 {
+		l.digest = digestOf([]byte(l.Subject), key, value, rec.Time)
+	}
+	mayPublish := !r.Check && !r.Discard && !r.SparesOrphans
+	if l.wanted && (mayPublish || part != "") {
+		var err error
+		l.batch, err = originalBatch(part, l.Subject, key, value, headers, rec.Time)
+		l.wanted = err == nil // no queue has made parts that are too large together
+	}
 	return l, nil
 }
 

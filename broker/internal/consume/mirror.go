@@ -247,6 +247,7 @@ func (m *mirroring) mayReplace(existingScope scope.Consumer, c *saved.Consumer) 
 // merge adds the progress of a copied consumer to an existing one that clients may use. It never moves that one back.
 func (m *mirroring) merge(copied, existing *saved.Consumer) error {
 	p := Of(m.part)
+	copied.RemoveFailed(existing.Ended()) // a job that has ended here does not become a failed one
 	switch {
 	case existing.Config.Kind != copied.Config.Kind || (existing.Note == "") != (copied.Note == ""):
 		m.refuse(copied.Name, "another kind of consumer has its name here")

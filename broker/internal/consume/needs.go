@@ -23,6 +23,11 @@ func (p *Partition) Needs() (all []streamrules.Consumer) {
 		for _, r := range c.Left(0, math.MaxUint64) {
 			one.Left.Append(offsets.Range(r))
 		}
+		var failed offsets.Set
+		for _, r := range c.FailedJobs(consumers.Range{End: math.MaxUint64}) {
+			failed.Append(offsets.Range(r))
+		}
+		one.Left = offsets.Union(one.Left, failed)
 		// The mark of a NATS consumer lists the records that have used up their deliveries. They count as processed,
 		// but the stream must keep them, because an application may still fetch them to handle the failure.
 		if mark, ok := external.DecodeMark(c.Mark); ok {
@@ -52,14 +57,16 @@ func (p *Partition) Needs() (all []streamrules.Consumer) {
 // do not count as lost when the caller deletes their segments.
 func (p *Partition) PassRemoved(from, to uint64) error {
 	p.awaitSteps() // a new consumer must be in p.state first, or the loop below would miss it
+	removed := consumers.Range{Start: from, End: to}
 	return p.Command(func(out *consumers.Commands) {
 		for _, c := range p.state.Consumers() {
 			// A queue can store any processed range, but a consumer group stores only its committed offset. If that is
 			// below from, the group has unprocessed records before the range, and one offset cannot express that gap.
 			canStore := c.Floor >= from || c.Config.Kind == wire.KindQueue
 			if c.Floor < to && canStore {
-				out.Done(c.ID, consumers.Range{Start: from, End: to})
+				out.Finish(c, removed)
 			}
+			out.Discard(c.ID, c.FailedJobs(removed))
 		}
 	})
 }

@@ -56,6 +56,8 @@ type Partition struct {
 	takeover time.Time // when workers last had to join again through no fault of their own
 	rosters  []*group  // their rosters have changed since the last entry
 
+	pruning pruning
+
 	committing bool // a member in settling has committed or acked
 
 	catalogSync catalogSync // how far the partition has applied the catalog
@@ -76,13 +78,14 @@ func (p *Partition) Apply(data []byte) error {
 	defer p.mu.Unlock()
 	defer p.noteFenceLocked(p.state.Fence())
 	p.noteUnstartedLocked()
-	err := p.state.ApplyPlacing(data, func(c, before *consumers.Consumer) {
+	placed := func(c, before *consumers.Consumer) {
 		p.notePlacedLocked(c, before)
 		if before == nil {
 			p.node.stored.Add(1)
 			p.inheritLossCountLocked(c)
 		}
-	})
+	}
+	err := p.state.ApplyWatched(data, consumers.Watcher{Placed: placed, Reopened: p.noteReopenedLocked})
 	for name := range p.catalogSync.due { // apply new filters before any later record is delivered
 		p.currentGroupLocked(name)
 	}

@@ -22,6 +22,7 @@ func (g *group) joinQueueLocked(m *Member) {
 		// Hold back the pump until the acks of earlier members are applied. If they were applied between two records of
 		// a key, only the older record would be redelivered.
 		g.queue = consumers.NewQueue(g.consumer)
+		g.queue.KeepsFailed = func() bool { return g.partition.keepsFailedLocked(g.consumer) }
 		g.pumping = true
 		g.afterLocked(func() {
 			g.loadRosterLocked()

@@ -14,17 +14,22 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A redrive publishes the dead letters of a queue again, under their original subjects.
+// A redrive reopens the records of a queue's dead letters (reopen.go). It can publish the other letters again, under
+// their original subjects.
 //
-// The tracking queue NAME.redrive remembers which dead letters of the queue NAME were redriven: it has acked them. It
-// is stored in the partitions with the letters, so it is replicated with them. If a consumer with another filter has
-// that name, such as that of another team's queue NAME, a hash of the dead-letter subject follows NAME.
+// The tracking queue NAME.redrive remembers which dead letters of the queue NAME were redriven or discarded: it has
+// acked them. It is stored in the partitions with the letters, so it is replicated with them. If a consumer with
+// another filter has that name, such as that of another team's queue NAME, a hash of the dead-letter subject follows
+// NAME.
 //
 // A letter is published with an ID made of its partition and offset. If the node is killed before it has marked the
-// letter, deduplication keeps the next redrive from publishing it twice.
+// letter, deduplication keeps the next redrive from publishing it twice. A reopened record has no such guard: the next
+// redrive reopens it again.
 const (
 	// lettersPerMark is how many letters are published before they are marked in the tracking queue.
 	lettersPerMark = 64
+	// lettersPerReopen is how many letters have their records reopened together.
+	lettersPerReopen = 1000
 	// redriveBytes is about how many bytes of records are read at a time.
 	redriveBytes = 1 << 20
 	// maxRedriveLargeBytes is how many bytes of large records a node publishes for one call, so that the call ends in time.
@@ -35,7 +40,6 @@ const (
 type redriveAnswer struct {
 	api.Redriven
 	Partitions []uint32 // those of the dead-letter stream that the node leads
-	More       bool     `json:",omitempty"` // a limit has stopped the node before its last dead letter
 	Error      string   `json:",omitempty"` // why it has stopped
 	Code       wire.Code
 	Bits       wire.ErrorBits
@@ -44,8 +48,8 @@ type redriveAnswer struct {
 	large int // bytes of the large records that the node has published
 }
 
-// Redrive publishes dead letters again. The leaders of the partitions with the dead letters do the work, one after the
-// other.
+// Redrive redrives or discards dead letters. The leaders of the partitions with the dead letters do the work, one after
+// the other.
 func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriven, err error) {
 	state := cs.Catalog.State()
 	st := state.StreamOf(r.DeadLetter)
@@ -61,6 +65,7 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 			continue
 		}
 		out.Published += reply.Published
+		out.Reopened += reply.Reopened
 		r.Count -= reply.Published
 		for _, l := range reply.Letters {
 			out.Add(l)
@@ -77,6 +82,7 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 			if !reply.More {
 				cs.endRedrive(ctx, r)
 			}
+			out.More = true
 			return out, nil
 		}
 	}
@@ -93,7 +99,7 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 	}
 }
 
-// redriveHere publishes dead letters of the partitions that this node leads.
+// redriveHere redrives the dead letters of the partitions that this node leads.
 func (cs *Consumers) redriveHere(ctx context.Context, r api.Redrive) (out redriveAnswer, _ error) {
 	remaining := r
 	for _, p := range cs.replicas.Partitions.All() {
@@ -101,6 +107,9 @@ func (cs *Consumers) redriveHere(ctx context.Context, r api.Redrive) (out redriv
 			continue
 		}
 		out.Partitions = append(out.Partitions, p.Number)
+		if out.More {
+			continue
+		}
 		remaining.Count = r.Count - out.Published
 		if err := cs.redrive(ctx, Of(p), &remaining, &out); err != nil {
 			out.Error = err.Error()
@@ -122,7 +131,7 @@ func (cs *Consumers) redriveHere(ctx context.Context, r api.Redrive) (out redriv
 	return out, nil
 }
 
-// redrive publishes up to r.Count dead letters of this partition, and adds what it did to out. With r.Check, a dry run,
+// redrive takes up to r.Count dead letters of this partition, and adds what it did to out. With r.Check, a dry run,
 // it only counts them. Before it returns, it marks how far it has come in the tracking queue.
 func (cs *Consumers) redrive(ctx context.Context, p *Partition, r *api.Redrive, out *redriveAnswer) error {
 	if _, busy := cs.redriving.LoadOrStore(p, true); busy {
@@ -138,7 +147,7 @@ func (cs *Consumers) redrive(ctx context.Context, p *Partition, r *api.Redrive, 
 	if err := tracker.begin(r); err != nil {
 		return err
 	}
-	published := 0
+	run := redriveRun{redriveTracker: &tracker, request: r, out: out}
 	reader := p.Replica().Reader(tracker.from)
 	defer reader.Close()
 	high := p.Replica().High()
@@ -182,45 +191,114 @@ func (cs *Consumers) redrive(ctx context.Context, p *Partition, r *api.Redrive, 
 		if err != nil {
 			return err
 		}
-		for _, l := range found {
-			switch {
-			case !l.wanted:
-				// The request does not select this letter. Mark the records before it, and continue marking after it.
-				err = tracker.markUpTo(l.offset)
-				tracker.from = l.offset + 1 // leave it unmarked, for another redrive
-			case r.Check:
-				out.Add(api.DeadLetters{Reason: l.reason, Subject: l.subject, Count: 1})
-			case published == r.Count || out.large >= maxRedriveLargeBytes:
-				// A limit is reached. This letter is the first one for the next call.
-				out.More = true
-				return tracker.markUpTo(l.offset)
-			default:
-				if err := cs.publishAgain(ctx, p, &l); err != nil {
-					err = fmt.Errorf("the dead letter at offset %d, which had the subject %q: %w", l.offset, l.subject, err)
-					return errors.Join(err, tracker.markUpTo(l.offset))
-				}
-				published++
-				out.Published++
-				if len(l.batch) > wire.MaxBatch {
-					out.large += len(l.batch)
-				}
-				if published%lettersPerMark == 0 {
-					err = tracker.markUpTo(l.offset + 1)
-				}
-			}
-			if err != nil {
-				return err
-			}
+		if err := run.handle(ctx, found); err != nil || out.More {
+			return err
 		}
 	}
 	return tracker.markUpTo(high)
 }
 
+// redriveRun is a redrive in one partition of the dead letters.
+type redriveRun struct {
+	*redriveTracker
+	request *api.Redrive
+	out     *redriveAnswer
+	count   int // how many letters it has redriven or discarded
+}
+
+// handle redrives, discards or counts the letters of a chunk. It sets out.More if a limit stops it.
+func (x *redriveRun) handle(ctx context.Context, letters []letter) error {
+	for len(letters) > 0 && !x.out.More {
+		// Reopen no more records than the count allows, because that happens before the letters are taken one by one.
+		room := lettersPerReopen
+		if !x.request.Check {
+			room = min(room, x.request.Count-x.count)
+		}
+		n := 0
+		for ; n < len(letters) && (room > 0 || !letters[n].wanted); n++ {
+			if letters[n].wanted {
+				room--
+			}
+		}
+		if n == 0 {
+			return x.stopAt(&letters[0])
+		}
+		if err := x.reopen(ctx, letters[:n]); err != nil {
+			return err
+		}
+		for i := 0; i < n && !x.out.More; i++ {
+			if err := x.take(ctx, &letters[i]); err != nil {
+				return err
+			}
+		}
+		letters = letters[n:]
+	}
+	return nil
+}
+
+// reopen reopens the records of the letters that have one, and marks these letters at once.
+func (x *redriveRun) reopen(ctx context.Context, letters []letter) error {
+	err := x.node.reopenOriginals(ctx, x.request, letters)
+	if x.request.Check {
+		return err
+	}
+	var reopened []uint64
+	for i := range letters {
+		if letters[i].reopens {
+			reopened = append(reopened, letters[i].LetterOffset)
+		}
+	}
+	x.count += len(reopened)
+	x.out.Published += len(reopened)
+	x.out.Reopened += len(reopened)
+	return errors.Join(err, x.mark(reopened))
+}
+
+// take handles one letter after reopen.
+func (x *redriveRun) take(ctx context.Context, l *letter) error {
+	r := x.request
+	switch {
+	case l.wanted && r.Check:
+		x.out.Add(api.DeadLetters{Reason: l.Reason, Subject: l.Subject, Reopens: l.reopens, Count: 1})
+		return nil
+	case l.reopens:
+		return nil
+	case !l.wanted || r.SparesOrphans:
+		// Mark the records before this letter, and continue marking after it.
+		err := x.markUpTo(l.LetterOffset)
+		x.from = l.LetterOffset + 1 // leave it unmarked, for another redrive
+		return err
+	case r.Discard:
+	case x.out.large >= maxRedriveLargeBytes:
+		return x.stopAt(l)
+	default:
+		if err := x.node.publishAgain(ctx, x.Partition, l); err != nil {
+			err = fmt.Errorf("the dead letter at offset %d, which had the subject %q: %w", l.LetterOffset, l.Subject, err)
+			return errors.Join(err, x.markUpTo(l.LetterOffset))
+		}
+		if len(l.batch) > wire.MaxBatch {
+			x.out.large += len(l.batch)
+		}
+	}
+	x.count++
+	x.out.Published++
+	if !r.Discard && x.count%lettersPerMark == 0 {
+		return x.markUpTo(l.LetterOffset + 1)
+	}
+	return nil
+}
+
+// stopAt ends the redrive at a limit. l is the first letter for the next call.
+func (x *redriveRun) stopAt(l *letter) error {
+	x.out.More = true
+	return x.markUpTo(l.LetterOffset)
+}
+
 // publishAgain publishes a letter, unless that was done before.
 func (cs *Consumers) publishAgain(ctx context.Context, p *Partition, l *letter) error {
 	// After a restore from a backup, another letter can have the offset, but not the time.
-	id := wire.IDOf(fmt.Sprintf("redrive %d/%d/%d/%d", p.Replica().Stream().ID, p.Replica().Number, l.offset, l.stored))
-	return cs.Forward(ctx, l.subject, l.key, l.batch, id[:])
+	id := wire.IDOf(fmt.Sprintf("redrive %d/%d/%d/%d", p.Replica().Stream().ID, p.Replica().Number, l.LetterOffset, l.stored))
+	return cs.Forward(ctx, l.Subject, l.Key, l.batch, id[:])
 }
 
 // endRedrive checks with a dry run whether any dead letters of the queue are left. If not, it tells all nodes to forget
@@ -230,8 +308,8 @@ func (cs *Consumers) endRedrive(ctx context.Context, r api.Redrive) {
 		return
 	}
 	r.Check = true
-	r.Reason = ""
-	r.Subject = ""
+	r.JobSelection = api.JobSelection{}
+	r.Origins = nil
 	if left, err := cs.Redrive(ctx, r); err != nil || len(left.Letters) > 0 {
 		return
 	}

@@ -9,11 +9,12 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/consumers"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// redriveTracker tracks which dead letters of a partition a redrive has published again. It stores that as the progress
-// of a queue on the dead-letter subject: a redriven letter counts as acked.
+// redriveTracker tracks which dead letters of a partition are redriven or discarded. It stores that as the progress
+// of a queue on the dead-letter subject: such a letter counts as acked.
 type redriveTracker struct {
 	*Partition
 	name   string // of the tracking queue
@@ -98,6 +99,18 @@ func (t *redriveTracker) markUpTo(to uint64) error {
 	return t.edit(t.name, func(c *consumers.Consumer, out *consumers.Commands) {
 		if c.Next(r.Start) < r.End {
 			out.Done(c.ID, r)
+		}
+	})
+}
+
+// mark marks single letters as redriven.
+func (t *redriveTracker) mark(letters []uint64) error {
+	if len(letters) == 0 {
+		return nil
+	}
+	return t.edit(t.name, func(c *consumers.Consumer, out *consumers.Commands) {
+		for _, r := range offsets.Of(letters...) {
+			out.Done(c.ID, consumers.Range(r))
 		}
 	})
 }

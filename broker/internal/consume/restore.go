@@ -3,6 +3,7 @@ package consume
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume/external"
@@ -29,6 +30,11 @@ type restoreRequest struct {
 func (cs *Consumers) MayRestore(ctx context.Context, st *catalog.Stream, c *saved.Consumer, who Applicant) error {
 	if err := validRestored(c); err != nil {
 		return err
+	}
+	if c.NeedsFailedJobs() {
+		if err := cs.RequireFailedJobs(fmt.Sprintf("queue %q, which has failed jobs or discards them,", c.Name)); err != nil {
+			return err
+		}
 	}
 	if err := scope.Authorize(who.May, c.Name, nil, savedScope(st, c)); err != nil || c.Note != "" {
 		return err
@@ -59,6 +65,8 @@ func savedScope(st *catalog.Stream, c *saved.Consumer) *scope.Consumer {
 func validRestored(c *saved.Consumer) error {
 	known := c.Config.Kind == wire.KindPositions || c.Config.Kind == wire.KindQueue
 	withinLimits := len(c.Config.Backoff) <= wire.MaxBackoff && len(c.Metadata) <= maxMetadataBytes
+	longReason := func(why consumers.Reason) bool { return len(why.Text) > wire.MaxReason }
+	withinLimits = withinLimits && !slices.ContainsFunc(c.Reasons, longReason)
 	if !known || !withinLimits || len(c.Config.Filters) == 0 {
 		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("consumer %.128q has invalid settings", c.Name)}
 	}

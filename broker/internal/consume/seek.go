@@ -27,6 +27,9 @@ func (p *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err er
 	measure := func(current *consumers.Consumer) (keeps bool) {
 		s.Floor = current.Floor
 		skipped = current.Left(s.Start, s.To)
+		if c.Except != nil { // a preview of other filters, with which the queue also discards failed jobs
+			skipped = append(skipped, current.FailedJobs(consumers.Range{Start: s.Start, End: s.To})...)
+		}
 		keeps = keepsAcked(current.Config.Kind, max(current.Floor, s.Start), s.To)
 		if !keeps {
 			repeated = current.Finished(s.To)
@@ -59,7 +62,8 @@ func (p *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err er
 }
 
 // seekLocked adds the commands that move a consumer to the offset to. Without keepAcks, all records from there on are
-// redelivered. With it, the seek only marks the records before that offset as processed; see keepsAcked.
+// redelivered. With it, the seek only marks the records before that offset as processed; see keepsAcked. Failed
+// jobs stay, unless they are redelivered.
 func (p *Partition) seekLocked(c *consumers.Consumer, logStart, to uint64, keepAcks bool) {
 	p.countLostOnMoveLocked(c, logStart)
 	if !keepAcks {
@@ -67,7 +71,7 @@ func (p *Partition) seekLocked(c *consumers.Consumer, logStart, to uint64, keepA
 		p.countRewind(c, to)
 		return
 	}
-	p.commands.Done(c.ID, consumers.Range{End: to})
+	p.commands.Finish(c, consumers.Range{End: to})
 	switch g := p.groups[c.Name]; {
 	case g == nil:
 	case g.queue == nil || g.queue.CountHeld(to) > 0:

@@ -54,6 +54,7 @@ func Differences(from, to *wire.ConsumerConfig) string {
 	note(from.MaxDeliveries != to.MaxDeliveries, "MaxDeliveries from %d to %d", from.MaxDeliveries, to.MaxDeliveries)
 	note(!slices.Equal(from.Backoff, to.Backoff), "Backoff from %v to %v", from.Backoff, to.Backoff)
 	note(from.DeadLetter != to.DeadLetter, "DeadLetter from %q to %q", from.DeadLetter, to.DeadLetter)
+	note(from.DiscardFailed != to.DiscardFailed, "DiscardFailed from %t to %t", from.DiscardFailed, to.DiscardFailed)
 	note(from.Expire != to.Expire, "Expire from %v to %v", from.Expire, to.Expire)
 	return strings.Join(all, ", ")
 }

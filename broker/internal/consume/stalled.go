@@ -6,7 +6,8 @@ import (
 
 // WatchProgress finds stalled members of consumer groups: those that own a partition, have got records, and commit
 // none. Such an application may hang while its connection stays alive. Nobody else reads the partition then, so an
-// operator has to know. WatchProgress also makes queues drop delayed records that no longer exist.
+// operator has to know. WatchProgress also makes queues drop delayed records and failed jobs that no longer
+// exist.
 func (cs *Consumers) WatchProgress(now time.Time) {
 	var first time.Time
 	for _, p := range cs.replicas.Partitions.All() {
@@ -20,6 +21,7 @@ func (cs *Consumers) WatchProgress(now time.Time) {
 func (p *Partition) watchProgress(now time.Time) (first time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.pruneSoonLocked(now)
 	for _, g := range p.groups {
 		g.recheckLocked(now)
 		reading := g.owner != nil && !g.granting && !g.owner.Paused.Load()

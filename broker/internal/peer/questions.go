@@ -59,6 +59,12 @@ const (
 	AskSurvey Question = 67
 )
 
+// The questions about failed jobs and dead letters.
+const (
+	AskJobs   Question = 160 // api.JobsRequest; api.JobsPage
+	AskReopen Question = 161 // a partition and the records of dead letters; which of them the queue gets again
+)
+
 // The questions for backups.
 const (
 	AskSave            Question = 27 // a partition and a name; its consumers after that name

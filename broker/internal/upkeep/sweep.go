@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/replica/erase"
@@ -119,6 +120,9 @@ func (jb *Jobs) endFinishedErasures(p *replica.Partition) error {
 	clean := sweptEverywhere(first)
 	if len(clean) == 0 {
 		return jb.checkStalled(p, first)
+	}
+	if err := consume.Of(p).PruneFailedJobs(jb.Ctx); err != nil { // their reasons may quote the records
+		return err
 	}
 	ctx, cancel := context.WithTimeout(jb.Ctx, env.RequestTimeout)
 	defer cancel()

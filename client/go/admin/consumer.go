@@ -31,9 +31,13 @@ type Consumer struct {
 	MaxDeliveries int             // default None
 	Backoff       []time.Duration // default 1 s
 	DeadLetter    string          // a subject, or NoDeadLetter, which is the default
+
+	// DiscardFailed makes a queue without DeadLetter drop a job that has failed for good. By default the queue keeps it
+	// until it is redriven or discarded. nil leaves the setting as it is.
+	DiscardFailed *bool
 }
 
-// NoDeadLetter is the value of Consumer.DeadLetter that makes a queue drop the records that have failed for good.
+// NoDeadLetter is the value of Consumer.DeadLetter for a queue that publishes no dead letters.
 const NoDeadLetter = "no dead letter" // a subject has no blanks
 
 // settings returns the settings for the admin API, and the paths of those that are not zero.
@@ -48,6 +52,7 @@ func (c *Consumer) settings() (s *adminv1.ConsumerSettings, paths []string, _ er
 		AckWait:       durationpb.New(c.AckWait),
 		MaxDeliveries: uint32(max(c.MaxDeliveries, 0)),
 		Expire:        durationpb.New(max(c.ExpireAfter, 0)),
+		DiscardFailed: c.DiscardFailed != nil && *c.DiscardFailed,
 	}
 	if c.DeadLetter != NoDeadLetter {
 		s.DeadLetter = c.DeadLetter
@@ -61,6 +66,7 @@ func (c *Consumer) settings() (s *adminv1.ConsumerSettings, paths []string, _ er
 		"max_deliveries": c.MaxDeliveries != 0,
 		"backoff":        len(c.Backoff) > 0,
 		"dead_letter":    c.DeadLetter != "",
+		"discard_failed": c.DiscardFailed != nil,
 		"expire":         c.ExpireAfter != 0,
 	}
 	maps.DeleteFunc(given, func(_ string, is bool) bool { return !is })
@@ -140,6 +146,7 @@ type ConsumerInfo struct {
 	Consumer
 	Members     []string
 	Lag         uint64 // as in client.Lag.Records
+	Failed      uint64 // the failed jobs that a queue keeps
 	Paused      bool
 	PausedUntil time.Time // zero unless the pause ends by itself
 
@@ -169,6 +176,7 @@ func infoOf(c *adminv1.Consumer) ConsumerInfo {
 	info := ConsumerInfo{
 		Members:           c.Members,
 		Lag:               c.Lag.GetRecords(),
+		Failed:            c.Failed,
 		Paused:            c.PausedUntil != nil,
 		UnknownPartitions: int(c.UnknownPartitions),
 		LagAtMost:         c.Lag.GetAtMost(),
@@ -182,6 +190,9 @@ func infoOf(c *adminv1.Consumer) ConsumerInfo {
 			MaxDeliveries: int(q.GetMaxDeliveries()),
 			DeadLetter:    q.GetDeadLetter(),
 		},
+	}
+	if q.GetDiscardFailed() {
+		info.DiscardFailed = new(true)
 	}
 	for _, delay := range q.GetBackoff() {
 		info.Backoff = append(info.Backoff, delay.AsDuration())

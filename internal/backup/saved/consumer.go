@@ -8,6 +8,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/tidewire/tidewire/internal/consumers"
@@ -38,12 +39,15 @@ type Progress struct {
 	Floor          uint64              // all offsets below it are acked or committed
 	Done           []consumers.Range   // the acked offsets above Floor, ascending
 	Failures       []consumers.Failure // ascending
+	Failed         []consumers.Range   // the failed jobs, ascending; Floor and Done include them
+	Reasons        []consumers.Reason  // of the failed jobs, the oldest first
 	Lost           uint64              // how many records were deleted before the consumer had processed them
 	Untold         consumers.Range     // the lost offsets of which no member has been notified yet
 	Mark, Metadata string              // see consumers.Consumer
 }
 
 // Of copies a consumer. It leaves out which member of a consumer group has the partition, and the roster of a queue.
+// Records that a redrive has reopened are unacked like any others.
 func Of(c *consumers.Consumer) *Consumer {
 	s := &Consumer{
 		Name:      c.Name,
@@ -61,6 +65,8 @@ func Of(c *consumers.Consumer) *Consumer {
 	s.PausedUntil = c.PausedUntil
 	if c.Config.Kind == wire.KindQueue {
 		s.Failures = c.Failures()
+		s.Failed = c.FailedJobs(consumers.Range{End: math.MaxUint64})
+		s.Reasons = c.Reasons()
 	}
 	return s
 }
@@ -131,6 +137,7 @@ func (c *Consumer) Create(out *consumers.Commands) {
 // Advance appends to out the commands that give the rest of the progress to the consumer that Create has made. It
 // is idempotent.
 func (p *Progress) Advance(to *consumers.Consumer, out *consumers.Commands) {
+	p.advanceFailed(to, out)
 	for _, r := range p.Done {
 		// Skip a range that the consumer has already acked completely, so that a repetition adds no command.
 		if to.Next(r.Start) < r.End {
@@ -167,10 +174,12 @@ const (
 
 // Pieces encodes the consumer in pieces that each fit into a request. Each has the settings and a part of the progress.
 func (c *Consumer) Pieces() (all [][]byte) {
-	if len(c.Done) <= pieceRanges && len(c.Failures) <= pieceFailures {
+	if len(c.Done)+len(c.Failed) <= pieceRanges && len(c.Failures)+len(c.Reasons) <= pieceFailures {
 		return [][]byte{c.Encode()}
 	}
 	piece := *c
+	piece.Failed = nil
+	piece.Reasons = nil
 	for done := range slices.Chunk(c.Done, pieceRanges) {
 		piece.Done = done
 		piece.Failures = nil
@@ -179,6 +188,17 @@ func (c *Consumer) Pieces() (all [][]byte) {
 	for failures := range slices.Chunk(c.Failures, pieceFailures) {
 		piece.Done = nil
 		piece.Failures = failures
+		all = append(all, piece.Encode())
+	}
+	piece.Done = nil
+	piece.Failures = nil
+	for failed := range slices.Chunk(c.Failed, pieceRanges) {
+		piece.Failed = failed
+		all = append(all, piece.Encode())
+	}
+	piece.Failed = nil
+	for reasons := range slices.Chunk(c.Reasons, pieceFailures) {
+		piece.Reasons = reasons
 		all = append(all, piece.Encode())
 	}
 	return all
@@ -213,6 +233,7 @@ func (p *Progress) Truncate(end uint64) {
 		p.Failures[i].Count = min(f.Count, end-f.Offset)
 	}
 	p.Untold.End = min(p.Untold.End, end)
+	p.RemoveFailed(offsets.Set{{Start: end, End: math.MaxUint64}})
 }
 
 // Rewind gives the consumer the progress that it had earlier. It never acks a record that is unacked now. After a
@@ -221,7 +242,8 @@ func (c *Consumer) Rewind(earlier Progress) {
 	now := c.state().Consumer(c.Name)
 	unacked := func(r consumers.Range) bool { return now.Next(r.Start) < r.End }
 	if earlier.Floor > c.Floor || slices.ContainsFunc(earlier.Done, unacked) {
-		earlier = Progress{Floor: min(earlier.Floor, c.Floor)}
+		earlier = Progress{Floor: min(earlier.Floor, c.Floor), Failed: c.Failed, Reasons: c.Reasons}
+		earlier.RemoveFailed(offsets.Set{{Start: earlier.Floor, End: math.MaxUint64}})
 	}
 	c.Progress = earlier
 }

@@ -2,6 +2,7 @@ package saved
 
 import (
 	"bytes"
+	"math"
 
 	"github.com/tidewire/tidewire/internal/consumers"
 )
@@ -15,6 +16,8 @@ func (c Consumer) Same(other Consumer) bool {
 // Follow appends to out the commands that bring the existing consumer "to" up to the acks, commits and failures of
 // c. The commands never move that consumer back.
 func (c *Consumer) Follow(to *consumers.Consumer, out *consumers.Commands) {
+	failed := setOf(to.FailedJobs(consumers.Range{End: math.MaxUint64}))
+	out.Discard(to.ID, rangesOf(failed.Without(failed.Without(c.Ended()))))
 	switch {
 	case c.Committed && c.Floor >= to.Floor:
 		out.Commit(c.Name, c.Floor, c.Metadata)

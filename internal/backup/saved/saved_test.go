@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/internal/consumers"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -69,6 +70,10 @@ func TestPieces(t *testing.T) {
 	for at := uint64(20); at < 60_000; at += 3 {
 		want.Done = append(want.Done, consumers.Range{Start: at, End: at + 1})
 		want.Failures = append(want.Failures, consumers.Failure{Offset: at + 1, Count: 1, Reason: strings.Repeat("x", wire.MaxReason)})
+		want.Failed = append(want.Failed, consumers.Range{Start: at, End: at + 1})
+	}
+	for _, r := range want.Failed[:consumers.MaxReasons] {
+		want.Reasons = append(want.Reasons, consumers.Reason{Range: r, Text: strings.Repeat("y", wire.MaxReason)})
 	}
 	state := (&Consumer{Name: want.Name, Config: want.Config, Note: want.Note, Floor: want.Floor}).state()
 	for _, b := range want.Pieces() {
@@ -86,6 +91,38 @@ func TestPieces(t *testing.T) {
 	}
 	if !bytes.Equal(state.Snapshot(), want.Encode()) {
 		t.Error("the pieces add up to another consumer")
+	}
+}
+
+func withFailedJobs() *Consumer {
+	c := queue()
+	c.Failed = []consumers.Range{{Start: 3, End: 5}, {Start: 8, End: 10}}
+	c.Reasons = []consumers.Reason{
+		{Range: consumers.Range{Start: 8, End: 10}, Deliveries: 3, Text: "timeout"},
+		{Range: consumers.Range{Start: 4, End: 5}, Text: "no"},
+	}
+	return c
+}
+
+func TestFailedJobsAreSaved(t *testing.T) {
+	want := withFailedJobs()
+	if got, err := Decode(want.Encode()); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v; want %+v", got, err, want)
+	}
+	discarded := withFailedJobs()
+	discarded.RemoveFailed(offsets.Of(4, 9))
+	if !discarded.Extends(want) {
+		t.Error("a mirror does not follow a discard")
+	}
+	cut := withFailedJobs()
+	cut.Truncate(9)
+	if got := fmt.Sprint(cut.Failed, cut.Reasons); got != "[{3 5} {8 9}] [{{8 9} 3 timeout} {{4 5} 0 no}]" {
+		t.Errorf("after Truncate: %s", got)
+	}
+	rewound := withFailedJobs()
+	rewound.Rewind(Progress{Floor: 6})
+	if got := fmt.Sprint(rewound.Floor, rewound.Failed); got != "5 [{3 5}]" {
+		t.Errorf("after Rewind: %s", got)
 	}
 }
 

@@ -7,8 +7,8 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// DropsJobs describes a queue without a dead-letter subject.
-const DropsJobs = "It has no dead_letter, so it drops the records that are rejected or fail too often."
+// DropsJobs describes a queue that has no dead-letter subject, and keeps no failed jobs.
+const DropsJobs = "It has no dead_letter and keeps no failed jobs, so it drops the records that are rejected or fail too often."
 
 // ConsumerDangers returns warnings about what a consumer can lose if its settings change from now to next. It does not
 // look at the filters.
@@ -24,7 +24,11 @@ func ConsumerDangers(now *adminv1.Consumer, next *adminv1.ConsumerSettings) (dan
 	deliveries := next.MaxDeliveries
 	deliveriesBefore := now.Queue.GetMaxDeliveries()
 	failsSooner := deliveries > 0 && (deliveriesBefore == 0 || deliveries < deliveriesBefore)
-	if next.DeadLetter == "" && (now.Queue.GetDeadLetter() != "" || failsSooner) {
+	drops := func(deadLetter string, discards bool) bool {
+		return deadLetter == "" && (discards || !now.Queue.GetCanKeepFailed())
+	}
+	droppedBefore := drops(now.Queue.GetDeadLetter(), now.Queue.GetDiscardFailed())
+	if drops(next.DeadLetter, next.DiscardFailed) && (!droppedBefore || failsSooner) {
 		dangers = append(dangers, DropsJobs)
 	}
 	return dangers

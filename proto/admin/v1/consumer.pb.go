@@ -74,7 +74,9 @@ type Consumer struct {
 	// What an upgrade or a restore had to decide, because the partitions differed. An update clears it.
 	ImportNote string `protobuf:"bytes,23,opt,name=import_note,json=importNote,proto3" json:"import_note,omitempty"`
 	// If this message sums up several consumers, and at least one has an id: each of them, without partition_states.
-	SameName      []*Consumer `protobuf:"bytes,24,rep,name=same_name,json=sameName,proto3" json:"same_name,omitempty"`
+	SameName []*Consumer `protobuf:"bytes,24,rep,name=same_name,json=sameName,proto3" json:"same_name,omitempty"`
+	// Number of failed jobs that a queue keeps, in all partitions together. They are not in lag.
+	Failed        uint64 `protobuf:"varint,25,opt,name=failed,proto3" json:"failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -277,17 +279,28 @@ func (x *Consumer) GetSameName() []*Consumer {
 	return nil
 }
 
+func (x *Consumer) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
 // QueueSettings are the settings that a client gave a queue.
 type QueueSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A record that is not answered for this long is delivered again.
 	AckWait *durationpb.Duration `protobuf:"bytes,1,opt,name=ack_wait,json=ackWait,proto3" json:"ack_wait,omitempty"`
-	// After this number of deliveries a record becomes a dead letter. 0: never.
+	// After this number of deliveries a record becomes a failed job or a dead letter. 0: never.
 	MaxDeliveries uint32 `protobuf:"varint,2,opt,name=max_deliveries,json=maxDeliveries,proto3" json:"max_deliveries,omitempty"`
 	// The delays after the first, second and each later failure of a record. The last one repeats.
 	Backoff []*durationpb.Duration `protobuf:"bytes,3,rep,name=backoff,proto3" json:"backoff,omitempty"`
-	// The subject of dead letters. Empty: the queue drops them.
-	DeadLetter    string `protobuf:"bytes,4,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
+	// The subject of dead letters. Empty: the queue keeps failed jobs.
+	DeadLetter string `protobuf:"bytes,4,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
+	// A queue without dead_letter drops a job that fails for good.
+	DiscardFailed bool `protobuf:"varint,5,opt,name=discard_failed,json=discardFailed,proto3" json:"discard_failed,omitempty"`
+	// The queue can keep failed jobs. A NATS consumer cannot, and no queue can while the cluster's data format is held back.
+	CanKeepFailed bool `protobuf:"varint,6,opt,name=can_keep_failed,json=canKeepFailed,proto3" json:"can_keep_failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -350,10 +363,24 @@ func (x *QueueSettings) GetDeadLetter() string {
 	return ""
 }
 
+func (x *QueueSettings) GetDiscardFailed() bool {
+	if x != nil {
+		return x.DiscardFailed
+	}
+	return false
+}
+
+func (x *QueueSettings) GetCanKeepFailed() bool {
+	if x != nil {
+		return x.CanKeepFailed
+	}
+	return false
+}
+
 // Lag says how far a consumer is behind.
 type Lag struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Number of records that the consumer has not processed: committed, acked, dead-lettered or dropped.
+	// Number of records that the consumer has not processed: committed, acked or failed for good.
 	Records uint64 `protobuf:"varint,1,opt,name=records,proto3" json:"records,omitempty"`
 	// About how many bytes these records use on disk.
 	Bytes uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
@@ -434,7 +461,7 @@ type ConsumerPartition struct {
 	Partition uint32 `protobuf:"varint,3,opt,name=partition,proto3" json:"partition,omitempty"`
 	// The consumer has processed all records below this offset.
 	Position uint64 `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"`
-	// Number of records above the committed offset that are acked, dead-lettered or dropped. Only a queue has them.
+	// Number of records above the committed offset that are acked or have failed for good. Only a queue has them.
 	FinishedAbove uint64 `protobuf:"varint,5,opt,name=finished_above,json=finishedAbove,proto3" json:"finished_above,omitempty"`
 	// Number of records that workers have at the moment. Only a queue has them.
 	InFlight uint64 `protobuf:"varint,6,opt,name=in_flight,json=inFlight,proto3" json:"in_flight,omitempty"`
@@ -456,7 +483,7 @@ type ConsumerPartition struct {
 	// Number of records that retention has deleted before the consumer had processed them. It can include records that do not match the filters.
 	Lost uint64 `protobuf:"varint,14,opt,name=lost,proto3" json:"lost,omitempty"`
 	// The queue takes no later records until some are processed: 65,536 are with workers or wait for another delivery or their delay, or 524,288 runs
-	// of records wait for an earlier record with the same key.
+	// of records wait for an earlier record with the same key. See also full_of_failed.
 	Full bool `protobuf:"varint,15,opt,name=full,proto3" json:"full,omitempty"`
 	// The oldest unprocessed record, if it has failed or has waited for a while. ListConsumers leaves it out.
 	Oldest *UnfinishedRecord `protobuf:"bytes,16,opt,name=oldest,proto3" json:"oldest,omitempty"`
@@ -487,7 +514,13 @@ type ConsumerPartition struct {
 	// The application has paused: the owner of the partition, or all workers of a queue. Only Go clients say so.
 	MembersPaused bool `protobuf:"varint,28,opt,name=members_paused,json=membersPaused,proto3" json:"members_paused,omitempty"`
 	// Records that the consumer has recently processed here, per second.
-	Speed         float64 `protobuf:"fixed64,29,opt,name=speed,proto3" json:"speed,omitempty"`
+	Speed float64 `protobuf:"fixed64,29,opt,name=speed,proto3" json:"speed,omitempty"`
+	// Number of failed jobs that a queue keeps here.
+	Failed uint64 `protobuf:"varint,30,opt,name=failed,proto3" json:"failed,omitempty"`
+	// The queue is full because it has a million ranges of failed jobs here. It continues when some are redriven or discarded.
+	FullOfFailed bool `protobuf:"varint,31,opt,name=full_of_failed,json=fullOfFailed,proto3" json:"full_of_failed,omitempty"`
+	// The job that has failed last here, with its reason. Absent if there is none, or its reason is not kept. ListConsumers leaves it out.
+	NewestFailed  *UnfinishedRecord `protobuf:"bytes,32,opt,name=newest_failed,json=newestFailed,proto3" json:"newest_failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -723,6 +756,27 @@ func (x *ConsumerPartition) GetSpeed() float64 {
 		return x.Speed
 	}
 	return 0
+}
+
+func (x *ConsumerPartition) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
+func (x *ConsumerPartition) GetFullOfFailed() bool {
+	if x != nil {
+		return x.FullOfFailed
+	}
+	return false
+}
+
+func (x *ConsumerPartition) GetNewestFailed() *UnfinishedRecord {
+	if x != nil {
+		return x.NewestFailed
+	}
+	return nil
 }
 
 // UnfinishedRecord is a record that a consumer has not processed.
@@ -1627,15 +1681,27 @@ type RedriveConsumerRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the queue.
 	Consumer string `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
-	// Only dead letters whose reason contains this text. Empty: all.
+	// Only the jobs whose reason contains this text. Empty: all.
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Only dead letters whose subject was one that this filter matches. Empty: all.
+	// Only the jobs whose subject matches this filter. Empty: all.
 	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
-	// Publish at most this number, 1 to 1,000, the oldest of each partition first. Default 1,000. Larger numbers count as 1,000. Repeat the call
-	// until it publishes none.
+	// Redrive at most this number, 1 to 1,000: first the failed jobs, then the dead letters, the oldest of each partition first. Default 1,000.
+	// Larger numbers count as 1,000.
 	Count uint32 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
-	// Say what there is, but publish nothing.
-	ValidateOnly  bool `protobuf:"varint,5,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	// Say what there is, but change nothing.
+	ValidateOnly bool `protobuf:"varint,5,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	// Only the jobs with this key. Empty: all.
+	Key []byte `protobuf:"bytes,6,opt,name=key,proto3" json:"key,omitempty"`
+	// Only the jobs whose records are in this stream. Empty: all.
+	Stream string `protobuf:"bytes,7,opt,name=stream,proto3" json:"stream,omitempty"`
+	// Only the jobs whose records are in this partition. Absent: all.
+	Partition *uint32 `protobuf:"varint,8,opt,name=partition,proto3,oneof" json:"partition,omitempty"`
+	// Only the job whose record has this offset. The queue must have a single partition, or stream and partition must name one.
+	Offset *uint64 `protobuf:"varint,9,opt,name=offset,proto3,oneof" json:"offset,omitempty"`
+	// The next_page_token of the previous call, whose other fields must select the same jobs.
+	PageToken string `protobuf:"bytes,10,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// Publish a dead letter under its original subject if its record is gone. Every consumer of that subject gets it. Default: leave such letters.
+	Republish     bool `protobuf:"varint,11,opt,name=republish,proto3" json:"republish,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1705,12 +1771,64 @@ func (x *RedriveConsumerRequest) GetValidateOnly() bool {
 	return false
 }
 
+func (x *RedriveConsumerRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *RedriveConsumerRequest) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *RedriveConsumerRequest) GetPartition() uint32 {
+	if x != nil && x.Partition != nil {
+		return *x.Partition
+	}
+	return 0
+}
+
+func (x *RedriveConsumerRequest) GetOffset() uint64 {
+	if x != nil && x.Offset != nil {
+		return *x.Offset
+	}
+	return 0
+}
+
+func (x *RedriveConsumerRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+func (x *RedriveConsumerRequest) GetRepublish() bool {
+	if x != nil {
+		return x.Republish
+	}
+	return false
+}
+
 type RedriveConsumerResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Number of dead letters that were published again.
+	// Number of failed jobs and dead letters that were redriven.
 	Published uint32 `protobuf:"varint,1,opt,name=published,proto3" json:"published,omitempty"`
-	// What there is. Only with validate_only.
-	Letters       []*DeadLetters `protobuf:"bytes,2,rep,name=letters,proto3" json:"letters,omitempty"`
+	// What there is, including the letters that need republish. Only with validate_only.
+	Letters []*DeadLetters `protobuf:"bytes,2,rep,name=letters,proto3" json:"letters,omitempty"`
+	// How many of those in published were published again, and so reach other consumers too.
+	Republished uint32 `protobuf:"varint,3,opt,name=republished,proto3" json:"republished,omitempty"`
+	// Continues the redrive or its preview. Empty if it is complete.
+	NextPageToken string `protobuf:"bytes,4,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// The other consumers that get a record if the letters with only_letter are published again. Only with validate_only.
+	OtherConsumers []string `protobuf:"bytes,5,rep,name=other_consumers,json=otherConsumers,proto3" json:"other_consumers,omitempty"`
+	// Number of further such consumers, which the caller may not see.
+	HiddenConsumers uint32 `protobuf:"varint,6,opt,name=hidden_consumers,json=hiddenConsumers,proto3" json:"hidden_consumers,omitempty"`
+	// The cluster reopens records. False while its data format is held back: a redrive then publishes every letter, also without republish.
+	Reopens       bool `protobuf:"varint,7,opt,name=reopens,proto3" json:"reopens,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1759,15 +1877,54 @@ func (x *RedriveConsumerResponse) GetLetters() []*DeadLetters {
 	return nil
 }
 
-// DeadLetters are the dead letters with the same reason and subject.
+func (x *RedriveConsumerResponse) GetRepublished() uint32 {
+	if x != nil {
+		return x.Republished
+	}
+	return 0
+}
+
+func (x *RedriveConsumerResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *RedriveConsumerResponse) GetOtherConsumers() []string {
+	if x != nil {
+		return x.OtherConsumers
+	}
+	return nil
+}
+
+func (x *RedriveConsumerResponse) GetHiddenConsumers() uint32 {
+	if x != nil {
+		return x.HiddenConsumers
+	}
+	return 0
+}
+
+func (x *RedriveConsumerResponse) GetReopens() bool {
+	if x != nil {
+		return x.Reopens
+	}
+	return false
+}
+
+// DeadLetters are the dead letters or the failed jobs with the same reason and subject.
 type DeadLetters struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What the last worker said.
+	// What the last worker said. Empty if the queue has not kept the reason.
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
-	// The subject that they had before.
+	// The subject of their records.
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
-	// Number of dead letters.
-	Count         uint64 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	// Their number.
+	Count uint64 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	// They are failed jobs, and no dead letters.
+	FailedJobs bool `protobuf:"varint,4,opt,name=failed_jobs,json=failedJobs,proto3" json:"failed_jobs,omitempty"`
+	// The queue does not have their records any more, so a redrive has to publish the letters.
+	OnlyLetter    bool `protobuf:"varint,5,opt,name=only_letter,json=onlyLetter,proto3" json:"only_letter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1823,6 +1980,571 @@ func (x *DeadLetters) GetCount() uint64 {
 	return 0
 }
 
+func (x *DeadLetters) GetFailedJobs() bool {
+	if x != nil {
+		return x.FailedJobs
+	}
+	return false
+}
+
+func (x *DeadLetters) GetOnlyLetter() bool {
+	if x != nil {
+		return x.OnlyLetter
+	}
+	return false
+}
+
+// FailedJob is a job of a queue that a worker has rejected, or that has used up its deliveries.
+type FailedJob struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "failed": the queue keeps it. "redriven": it waits for a worker again, or is running. "dead-letter": it is in the dead-letter stream.
+	// "handled": a dead letter that was redriven or discarded.
+	State string `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
+	// The stream of its record.
+	Stream string `protobuf:"bytes,2,opt,name=stream,proto3" json:"stream,omitempty"`
+	// The partition of its record.
+	Partition uint32 `protobuf:"varint,3,opt,name=partition,proto3" json:"partition,omitempty"`
+	// The offset of its record.
+	Offset uint64 `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
+	// The subject of its record.
+	Subject string `protobuf:"bytes,5,opt,name=subject,proto3" json:"subject,omitempty"`
+	// The key of its record, up to 4 KiB of it.
+	Key []byte `protobuf:"bytes,6,opt,name=key,proto3" json:"key,omitempty"`
+	// What the last worker said. A queue keeps the newest 1,000 reasons of its failed jobs in each partition.
+	Reason string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Number of its deliveries. 0 if the reason is not kept.
+	Deliveries uint32 `protobuf:"varint,8,opt,name=deliveries,proto3" json:"deliveries,omitempty"`
+	// The stream of its dead letter. Empty if it has none.
+	LetterStream string `protobuf:"bytes,9,opt,name=letter_stream,json=letterStream,proto3" json:"letter_stream,omitempty"`
+	// The partition of its dead letter.
+	LetterPartition uint32 `protobuf:"varint,10,opt,name=letter_partition,json=letterPartition,proto3" json:"letter_partition,omitempty"`
+	// The offset of its dead letter.
+	LetterOffset  uint64 `protobuf:"varint,11,opt,name=letter_offset,json=letterOffset,proto3" json:"letter_offset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailedJob) Reset() {
+	*x = FailedJob{}
+	mi := &file_admin_v1_consumer_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailedJob) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailedJob) ProtoMessage() {}
+
+func (x *FailedJob) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_consumer_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailedJob.ProtoReflect.Descriptor instead.
+func (*FailedJob) Descriptor() ([]byte, []int) {
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *FailedJob) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *FailedJob) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *FailedJob) GetPartition() uint32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *FailedJob) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *FailedJob) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *FailedJob) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *FailedJob) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *FailedJob) GetDeliveries() uint32 {
+	if x != nil {
+		return x.Deliveries
+	}
+	return 0
+}
+
+func (x *FailedJob) GetLetterStream() string {
+	if x != nil {
+		return x.LetterStream
+	}
+	return ""
+}
+
+func (x *FailedJob) GetLetterPartition() uint32 {
+	if x != nil {
+		return x.LetterPartition
+	}
+	return 0
+}
+
+func (x *FailedJob) GetLetterOffset() uint64 {
+	if x != nil {
+		return x.LetterOffset
+	}
+	return 0
+}
+
+type ListFailedJobsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the queue.
+	Consumer string `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	// Only the jobs whose reason contains this text. Empty: all.
+	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Only the jobs whose subject matches this filter. Empty: all.
+	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
+	// Number of jobs in a page, 1 to 1,000. Default 100. Larger numbers count as 1,000.
+	PageSize int32 `protobuf:"varint,4,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// Also return the jobs with the states "redriven" and "handled".
+	All bool `protobuf:"varint,5,opt,name=all,proto3" json:"all,omitempty"`
+	// Only the jobs with this key. Empty: all.
+	Key []byte `protobuf:"bytes,6,opt,name=key,proto3" json:"key,omitempty"`
+	// Only the jobs whose records are in this stream. Empty: all.
+	Stream string `protobuf:"bytes,7,opt,name=stream,proto3" json:"stream,omitempty"`
+	// Only the jobs whose records are in this partition. Absent: all.
+	Partition *uint32 `protobuf:"varint,8,opt,name=partition,proto3,oneof" json:"partition,omitempty"`
+	// Only the job whose record has this offset. The queue must have a single partition, or stream and partition must name one.
+	Offset *uint64 `protobuf:"varint,9,opt,name=offset,proto3,oneof" json:"offset,omitempty"`
+	// The next_page_token of the previous call, whose other fields must select the same jobs.
+	PageToken string `protobuf:"bytes,10,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// Return only the numbers, for as many jobs as the nodes find in about a second.
+	CountOnly     bool `protobuf:"varint,11,opt,name=count_only,json=countOnly,proto3" json:"count_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListFailedJobsRequest) Reset() {
+	*x = ListFailedJobsRequest{}
+	mi := &file_admin_v1_consumer_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListFailedJobsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListFailedJobsRequest) ProtoMessage() {}
+
+func (x *ListFailedJobsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_consumer_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListFailedJobsRequest.ProtoReflect.Descriptor instead.
+func (*ListFailedJobsRequest) Descriptor() ([]byte, []int) {
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *ListFailedJobsRequest) GetConsumer() string {
+	if x != nil {
+		return x.Consumer
+	}
+	return ""
+}
+
+func (x *ListFailedJobsRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *ListFailedJobsRequest) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *ListFailedJobsRequest) GetPageSize() int32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListFailedJobsRequest) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
+func (x *ListFailedJobsRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *ListFailedJobsRequest) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *ListFailedJobsRequest) GetPartition() uint32 {
+	if x != nil && x.Partition != nil {
+		return *x.Partition
+	}
+	return 0
+}
+
+func (x *ListFailedJobsRequest) GetOffset() uint64 {
+	if x != nil && x.Offset != nil {
+		return *x.Offset
+	}
+	return 0
+}
+
+func (x *ListFailedJobsRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+func (x *ListFailedJobsRequest) GetCountOnly() bool {
+	if x != nil {
+		return x.CountOnly
+	}
+	return false
+}
+
+type ListFailedJobsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The failed jobs by partition and offset, and then the dead letters. A page can be empty and still have a next one.
+	Jobs []*FailedJob `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	// Asks for the next page. Empty on the last page.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// Number of failed jobs in this page.
+	Failed uint64 `protobuf:"varint,3,opt,name=failed,proto3" json:"failed,omitempty"`
+	// Number of dead letters in this page.
+	DeadLetters uint64 `protobuf:"varint,4,opt,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
+	// The list lacks dead letters, because the caller may not read their subject.
+	LettersWithheld bool `protobuf:"varint,5,opt,name=letters_withheld,json=lettersWithheld,proto3" json:"letters_withheld,omitempty"`
+	// Number of the queue's partitions whose leader did not answer. The list lacks their failed jobs.
+	UnknownPartitions uint32 `protobuf:"varint,6,opt,name=unknown_partitions,json=unknownPartitions,proto3" json:"unknown_partitions,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *ListFailedJobsResponse) Reset() {
+	*x = ListFailedJobsResponse{}
+	mi := &file_admin_v1_consumer_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListFailedJobsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListFailedJobsResponse) ProtoMessage() {}
+
+func (x *ListFailedJobsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_consumer_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListFailedJobsResponse.ProtoReflect.Descriptor instead.
+func (*ListFailedJobsResponse) Descriptor() ([]byte, []int) {
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *ListFailedJobsResponse) GetJobs() []*FailedJob {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
+func (x *ListFailedJobsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *ListFailedJobsResponse) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
+func (x *ListFailedJobsResponse) GetDeadLetters() uint64 {
+	if x != nil {
+		return x.DeadLetters
+	}
+	return 0
+}
+
+func (x *ListFailedJobsResponse) GetLettersWithheld() bool {
+	if x != nil {
+		return x.LettersWithheld
+	}
+	return false
+}
+
+func (x *ListFailedJobsResponse) GetUnknownPartitions() uint32 {
+	if x != nil {
+		return x.UnknownPartitions
+	}
+	return 0
+}
+
+type DiscardFailedJobsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the queue.
+	Consumer string `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	// Only the jobs whose reason contains this text. Empty: all.
+	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Only the jobs whose subject matches this filter. Empty: all.
+	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
+	// Discard at most this number, 1 to 1,000, in the order of a redrive. Default 1,000. Larger numbers count as 1,000.
+	Count uint32 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
+	// Say what there is, but change nothing.
+	ValidateOnly bool `protobuf:"varint,5,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	// Only the jobs with this key. Empty: all.
+	Key []byte `protobuf:"bytes,6,opt,name=key,proto3" json:"key,omitempty"`
+	// Only the jobs whose records are in this stream. Empty: all.
+	Stream string `protobuf:"bytes,7,opt,name=stream,proto3" json:"stream,omitempty"`
+	// Only the jobs whose records are in this partition. Absent: all.
+	Partition *uint32 `protobuf:"varint,8,opt,name=partition,proto3,oneof" json:"partition,omitempty"`
+	// Only the job whose record has this offset. The queue must have a single partition, or stream and partition must name one.
+	Offset *uint64 `protobuf:"varint,9,opt,name=offset,proto3,oneof" json:"offset,omitempty"`
+	// The next_page_token of the previous call, whose other fields must select the same jobs.
+	PageToken     string `protobuf:"bytes,10,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiscardFailedJobsRequest) Reset() {
+	*x = DiscardFailedJobsRequest{}
+	mi := &file_admin_v1_consumer_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiscardFailedJobsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiscardFailedJobsRequest) ProtoMessage() {}
+
+func (x *DiscardFailedJobsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_consumer_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiscardFailedJobsRequest.ProtoReflect.Descriptor instead.
+func (*DiscardFailedJobsRequest) Descriptor() ([]byte, []int) {
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *DiscardFailedJobsRequest) GetConsumer() string {
+	if x != nil {
+		return x.Consumer
+	}
+	return ""
+}
+
+func (x *DiscardFailedJobsRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *DiscardFailedJobsRequest) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *DiscardFailedJobsRequest) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *DiscardFailedJobsRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+func (x *DiscardFailedJobsRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *DiscardFailedJobsRequest) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *DiscardFailedJobsRequest) GetPartition() uint32 {
+	if x != nil && x.Partition != nil {
+		return *x.Partition
+	}
+	return 0
+}
+
+func (x *DiscardFailedJobsRequest) GetOffset() uint64 {
+	if x != nil && x.Offset != nil {
+		return *x.Offset
+	}
+	return 0
+}
+
+func (x *DiscardFailedJobsRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+type DiscardFailedJobsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Number of failed jobs and dead letters that were discarded.
+	Discarded uint32 `protobuf:"varint,1,opt,name=discarded,proto3" json:"discarded,omitempty"`
+	// What there is. Only with validate_only.
+	Jobs []*DeadLetters `protobuf:"bytes,2,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	// Continues the discard or its preview. Empty if it is complete.
+	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiscardFailedJobsResponse) Reset() {
+	*x = DiscardFailedJobsResponse{}
+	mi := &file_admin_v1_consumer_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiscardFailedJobsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiscardFailedJobsResponse) ProtoMessage() {}
+
+func (x *DiscardFailedJobsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_consumer_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiscardFailedJobsResponse.ProtoReflect.Descriptor instead.
+func (*DiscardFailedJobsResponse) Descriptor() ([]byte, []int) {
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *DiscardFailedJobsResponse) GetDiscarded() uint32 {
+	if x != nil {
+		return x.Discarded
+	}
+	return 0
+}
+
+func (x *DiscardFailedJobsResponse) GetJobs() []*DeadLetters {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
+func (x *DiscardFailedJobsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
 type RejectRecordRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the queue.
@@ -1833,7 +2555,7 @@ type RejectRecordRequest struct {
 	Stream string `protobuf:"bytes,3,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The partition of the record. Absent: the stream must have only one.
 	Partition *uint32 `protobuf:"varint,4,opt,name=partition,proto3,oneof" json:"partition,omitempty"`
-	// The reason in the dead letter, at most 255 bytes. Default: "rejected by an operator".
+	// The reason of the failed job or the dead letter, at most 255 bytes. Default: "rejected by an operator".
 	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Say what would happen, but change nothing.
 	ValidateOnly  bool `protobuf:"varint,6,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
@@ -1843,7 +2565,7 @@ type RejectRecordRequest struct {
 
 func (x *RejectRecordRequest) Reset() {
 	*x = RejectRecordRequest{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[20]
+	mi := &file_admin_v1_consumer_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1855,7 +2577,7 @@ func (x *RejectRecordRequest) String() string {
 func (*RejectRecordRequest) ProtoMessage() {}
 
 func (x *RejectRecordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[20]
+	mi := &file_admin_v1_consumer_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1868,7 +2590,7 @@ func (x *RejectRecordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectRecordRequest.ProtoReflect.Descriptor instead.
 func (*RejectRecordRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{20}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RejectRecordRequest) GetConsumer() string {
@@ -1923,15 +2645,17 @@ type RejectRecordResponse struct {
 	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
 	// Number of deliveries of the record that have failed.
 	Deliveries uint32 `protobuf:"varint,4,opt,name=deliveries,proto3" json:"deliveries,omitempty"`
-	// The subject of the dead letter. Empty: the queue has none, and drops the record.
-	DeadLetter    string `protobuf:"bytes,5,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
+	// The subject of the dead letter. Empty: the queue has none.
+	DeadLetter string `protobuf:"bytes,5,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
+	// The queue keeps the record as a failed job. Without this and dead_letter, it drops the record.
+	Kept          bool `protobuf:"varint,6,opt,name=kept,proto3" json:"kept,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RejectRecordResponse) Reset() {
 	*x = RejectRecordResponse{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[21]
+	mi := &file_admin_v1_consumer_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1943,7 +2667,7 @@ func (x *RejectRecordResponse) String() string {
 func (*RejectRecordResponse) ProtoMessage() {}
 
 func (x *RejectRecordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[21]
+	mi := &file_admin_v1_consumer_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1956,7 +2680,7 @@ func (x *RejectRecordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectRecordResponse.ProtoReflect.Descriptor instead.
 func (*RejectRecordResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{21}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RejectRecordResponse) GetStream() string {
@@ -1994,6 +2718,13 @@ func (x *RejectRecordResponse) GetDeadLetter() string {
 	return ""
 }
 
+func (x *RejectRecordResponse) GetKept() bool {
+	if x != nil {
+		return x.Kept
+	}
+	return false
+}
+
 type CheckQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The subjects that the queue gets.
@@ -2006,7 +2737,7 @@ type CheckQueueRequest struct {
 
 func (x *CheckQueueRequest) Reset() {
 	*x = CheckQueueRequest{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[22]
+	mi := &file_admin_v1_consumer_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2018,7 +2749,7 @@ func (x *CheckQueueRequest) String() string {
 func (*CheckQueueRequest) ProtoMessage() {}
 
 func (x *CheckQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[22]
+	mi := &file_admin_v1_consumer_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2031,7 +2762,7 @@ func (x *CheckQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckQueueRequest.ProtoReflect.Descriptor instead.
 func (*CheckQueueRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{22}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CheckQueueRequest) GetFilter() string {
@@ -2056,7 +2787,7 @@ type CheckQueueResponse struct {
 
 func (x *CheckQueueResponse) Reset() {
 	*x = CheckQueueResponse{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[23]
+	mi := &file_admin_v1_consumer_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2068,7 +2799,7 @@ func (x *CheckQueueResponse) String() string {
 func (*CheckQueueResponse) ProtoMessage() {}
 
 func (x *CheckQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[23]
+	mi := &file_admin_v1_consumer_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2081,14 +2812,14 @@ func (x *CheckQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckQueueResponse.ProtoReflect.Descriptor instead.
 func (*CheckQueueResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{23}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{28}
 }
 
 var File_admin_v1_consumer_proto protoreflect.FileDescriptor
 
 const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\n" +
-	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb0\a\n" +
+	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc8\a\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -2117,18 +2848,21 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\x02id\x18\x16 \x01(\x04R\x02id\x12\x1f\n" +
 	"\vimport_note\x18\x17 \x01(\tR\n" +
 	"importNote\x128\n" +
-	"\tsame_name\x18\x18 \x03(\v2\x1b.tidewire.admin.v1.ConsumerR\bsameName\"\xc2\x01\n" +
+	"\tsame_name\x18\x18 \x03(\v2\x1b.tidewire.admin.v1.ConsumerR\bsameName\x12\x16\n" +
+	"\x06failed\x18\x19 \x01(\x04R\x06failed\"\x91\x02\n" +
 	"\rQueueSettings\x124\n" +
 	"\back_wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\aackWait\x12%\n" +
 	"\x0emax_deliveries\x18\x02 \x01(\rR\rmaxDeliveries\x123\n" +
 	"\abackoff\x18\x03 \x03(\v2\x19.google.protobuf.DurationR\abackoff\x12\x1f\n" +
 	"\vdead_letter\x18\x04 \x01(\tR\n" +
-	"deadLetter\"\x82\x01\n" +
+	"deadLetter\x12%\n" +
+	"\x0ediscard_failed\x18\x05 \x01(\bR\rdiscardFailed\x12&\n" +
+	"\x0fcan_keep_failed\x18\x06 \x01(\bR\rcanKeepFailed\"\x82\x01\n" +
 	"\x03Lag\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x122\n" +
 	"\x06oldest\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x12\x17\n" +
-	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\xee\b\n" +
+	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\xf6\t\n" +
 	"\x11ConsumerPartition\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tstream_id\x18\x02 \x01(\x04R\bstreamId\x12\x1c\n" +
@@ -2160,7 +2894,10 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\foldest_delay\x18\x1a \x01(\v2\x19.google.protobuf.DurationR\voldestDelay\x12>\n" +
 	"\rlongest_delay\x18\x1b \x01(\v2\x19.google.protobuf.DurationR\flongestDelay\x12%\n" +
 	"\x0emembers_paused\x18\x1c \x01(\bR\rmembersPaused\x12\x14\n" +
-	"\x05speed\x18\x1d \x01(\x01R\x05speed\"\xad\x01\n" +
+	"\x05speed\x18\x1d \x01(\x01R\x05speed\x12\x16\n" +
+	"\x06failed\x18\x1e \x01(\x04R\x06failed\x12$\n" +
+	"\x0efull_of_failed\x18\x1f \x01(\bR\ffullOfFailed\x12H\n" +
+	"\rnewest_failed\x18  \x01(\v2#.tidewire.admin.v1.UnfinishedRecordR\fnewestFailed\"\xad\x01\n" +
 	"\x10UnfinishedRecord\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x10\n" +
@@ -2228,20 +2965,100 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\x06stream\x18\x02 \x01(\tR\x06stream\x12\x1f\n" +
 	"\vconsumer_id\x18\x03 \x01(\x04R\n" +
 	"consumerId\"\x1e\n" +
-	"\x1cDeleteStreamConsumerResponse\"\xa1\x01\n" +
+	"\x1cDeleteStreamConsumerResponse\"\xe1\x02\n" +
 	"\x16RedriveConsumerRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
 	"\asubject\x18\x03 \x01(\tR\asubject\x12\x14\n" +
 	"\x05count\x18\x04 \x01(\rR\x05count\x12#\n" +
-	"\rvalidate_only\x18\x05 \x01(\bR\fvalidateOnly\"q\n" +
+	"\rvalidate_only\x18\x05 \x01(\bR\fvalidateOnly\x12\x10\n" +
+	"\x03key\x18\x06 \x01(\fR\x03key\x12\x16\n" +
+	"\x06stream\x18\a \x01(\tR\x06stream\x12!\n" +
+	"\tpartition\x18\b \x01(\rH\x00R\tpartition\x88\x01\x01\x12\x1b\n" +
+	"\x06offset\x18\t \x01(\x04H\x01R\x06offset\x88\x01\x01\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\n" +
+	" \x01(\tR\tpageToken\x12\x1c\n" +
+	"\trepublish\x18\v \x01(\bR\trepublishB\f\n" +
+	"\n" +
+	"_partitionB\t\n" +
+	"\a_offset\"\xa9\x02\n" +
 	"\x17RedriveConsumerResponse\x12\x1c\n" +
 	"\tpublished\x18\x01 \x01(\rR\tpublished\x128\n" +
-	"\aletters\x18\x02 \x03(\v2\x1e.tidewire.admin.v1.DeadLettersR\aletters\"U\n" +
+	"\aletters\x18\x02 \x03(\v2\x1e.tidewire.admin.v1.DeadLettersR\aletters\x12 \n" +
+	"\vrepublished\x18\x03 \x01(\rR\vrepublished\x12&\n" +
+	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\x12'\n" +
+	"\x0fother_consumers\x18\x05 \x03(\tR\x0eotherConsumers\x12)\n" +
+	"\x10hidden_consumers\x18\x06 \x01(\rR\x0fhiddenConsumers\x12\x18\n" +
+	"\areopens\x18\a \x01(\bR\areopens\"\x97\x01\n" +
 	"\vDeadLetters\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\x04R\x05count\"\xcf\x01\n" +
+	"\x05count\x18\x03 \x01(\x04R\x05count\x12\x1f\n" +
+	"\vfailed_jobs\x18\x04 \x01(\bR\n" +
+	"failedJobs\x12\x1f\n" +
+	"\vonly_letter\x18\x05 \x01(\bR\n" +
+	"onlyLetter\"\xc8\x02\n" +
+	"\tFailedJob\x12\x14\n" +
+	"\x05state\x18\x01 \x01(\tR\x05state\x12\x16\n" +
+	"\x06stream\x18\x02 \x01(\tR\x06stream\x12\x1c\n" +
+	"\tpartition\x18\x03 \x01(\rR\tpartition\x12\x16\n" +
+	"\x06offset\x18\x04 \x01(\x04R\x06offset\x12\x18\n" +
+	"\asubject\x18\x05 \x01(\tR\asubject\x12\x10\n" +
+	"\x03key\x18\x06 \x01(\fR\x03key\x12\x16\n" +
+	"\x06reason\x18\a \x01(\tR\x06reason\x12\x1e\n" +
+	"\n" +
+	"deliveries\x18\b \x01(\rR\n" +
+	"deliveries\x12#\n" +
+	"\rletter_stream\x18\t \x01(\tR\fletterStream\x12)\n" +
+	"\x10letter_partition\x18\n" +
+	" \x01(\rR\x0fletterPartition\x12#\n" +
+	"\rletter_offset\x18\v \x01(\x04R\fletterOffset\"\xd5\x02\n" +
+	"\x15ListFailedJobsRequest\x12\x1a\n" +
+	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
+	"\asubject\x18\x03 \x01(\tR\asubject\x12\x1b\n" +
+	"\tpage_size\x18\x04 \x01(\x05R\bpageSize\x12\x10\n" +
+	"\x03all\x18\x05 \x01(\bR\x03all\x12\x10\n" +
+	"\x03key\x18\x06 \x01(\fR\x03key\x12\x16\n" +
+	"\x06stream\x18\a \x01(\tR\x06stream\x12!\n" +
+	"\tpartition\x18\b \x01(\rH\x00R\tpartition\x88\x01\x01\x12\x1b\n" +
+	"\x06offset\x18\t \x01(\x04H\x01R\x06offset\x88\x01\x01\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\n" +
+	" \x01(\tR\tpageToken\x12\x1d\n" +
+	"\n" +
+	"count_only\x18\v \x01(\bR\tcountOnlyB\f\n" +
+	"\n" +
+	"_partitionB\t\n" +
+	"\a_offset\"\x87\x02\n" +
+	"\x16ListFailedJobsResponse\x120\n" +
+	"\x04jobs\x18\x01 \x03(\v2\x1c.tidewire.admin.v1.FailedJobR\x04jobs\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x16\n" +
+	"\x06failed\x18\x03 \x01(\x04R\x06failed\x12!\n" +
+	"\fdead_letters\x18\x04 \x01(\x04R\vdeadLetters\x12)\n" +
+	"\x10letters_withheld\x18\x05 \x01(\bR\x0flettersWithheld\x12-\n" +
+	"\x12unknown_partitions\x18\x06 \x01(\rR\x11unknownPartitions\"\xc5\x02\n" +
+	"\x18DiscardFailedJobsRequest\x12\x1a\n" +
+	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
+	"\asubject\x18\x03 \x01(\tR\asubject\x12\x14\n" +
+	"\x05count\x18\x04 \x01(\rR\x05count\x12#\n" +
+	"\rvalidate_only\x18\x05 \x01(\bR\fvalidateOnly\x12\x10\n" +
+	"\x03key\x18\x06 \x01(\fR\x03key\x12\x16\n" +
+	"\x06stream\x18\a \x01(\tR\x06stream\x12!\n" +
+	"\tpartition\x18\b \x01(\rH\x00R\tpartition\x88\x01\x01\x12\x1b\n" +
+	"\x06offset\x18\t \x01(\x04H\x01R\x06offset\x88\x01\x01\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\n" +
+	" \x01(\tR\tpageTokenB\f\n" +
+	"\n" +
+	"_partitionB\t\n" +
+	"\a_offset\"\x95\x01\n" +
+	"\x19DiscardFailedJobsResponse\x12\x1c\n" +
+	"\tdiscarded\x18\x01 \x01(\rR\tdiscarded\x122\n" +
+	"\x04jobs\x18\x02 \x03(\v2\x1e.tidewire.admin.v1.DeadLettersR\x04jobs\x12&\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\xcf\x01\n" +
 	"\x13RejectRecordRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x16\n" +
@@ -2250,7 +3067,7 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12#\n" +
 	"\rvalidate_only\x18\x06 \x01(\bR\fvalidateOnlyB\f\n" +
 	"\n" +
-	"_partition\"\xa7\x01\n" +
+	"_partition\"\xbb\x01\n" +
 	"\x14RejectRecordResponse\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x18\n" +
@@ -2259,7 +3076,8 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"deliveries\x18\x04 \x01(\rR\n" +
 	"deliveries\x12\x1f\n" +
 	"\vdead_letter\x18\x05 \x01(\tR\n" +
-	"deadLetter\"L\n" +
+	"deadLetter\x12\x12\n" +
+	"\x04kept\x18\x06 \x01(\bR\x04kept\"L\n" +
 	"\x11CheckQueueRequest\x12\x16\n" +
 	"\x06filter\x18\x01 \x01(\tR\x06filter\x12\x1f\n" +
 	"\vdead_letter\x18\x02 \x01(\tR\n" +
@@ -2271,9 +3089,11 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\fSeekConsumer\x12&.tidewire.admin.v1.SeekConsumerRequest\x1a'.tidewire.admin.v1.SeekConsumerResponse\x12e\n" +
 	"\x0eDeleteConsumer\x12(.tidewire.admin.v1.DeleteConsumerRequest\x1a).tidewire.admin.v1.DeleteConsumerResponse\x12w\n" +
 	"\x14DeleteStreamConsumer\x12..tidewire.admin.v1.DeleteStreamConsumerRequest\x1a/.tidewire.admin.v1.DeleteStreamConsumerResponse\x12h\n" +
-	"\x0fRedriveConsumer\x12).tidewire.admin.v1.RedriveConsumerRequest\x1a*.tidewire.admin.v1.RedriveConsumerResponse2\xca\x01\n" +
+	"\x0fRedriveConsumer\x12).tidewire.admin.v1.RedriveConsumerRequest\x1a*.tidewire.admin.v1.RedriveConsumerResponse2\xa1\x03\n" +
 	"\fQueueService\x12_\n" +
-	"\fRejectRecord\x12&.tidewire.admin.v1.RejectRecordRequest\x1a'.tidewire.admin.v1.RejectRecordResponse\x12Y\n" +
+	"\fRejectRecord\x12&.tidewire.admin.v1.RejectRecordRequest\x1a'.tidewire.admin.v1.RejectRecordResponse\x12e\n" +
+	"\x0eListFailedJobs\x12(.tidewire.admin.v1.ListFailedJobsRequest\x1a).tidewire.admin.v1.ListFailedJobsResponse\x12n\n" +
+	"\x11DiscardFailedJobs\x12+.tidewire.admin.v1.DiscardFailedJobsRequest\x1a,.tidewire.admin.v1.DiscardFailedJobsResponse\x12Y\n" +
 	"\n" +
 	"CheckQueue\x12$.tidewire.admin.v1.CheckQueueRequest\x1a%.tidewire.admin.v1.CheckQueueResponseB5Z3github.com/tidewire/tidewire/proto/admin/v1;adminv1b\x06proto3"
 
@@ -2289,7 +3109,7 @@ func file_admin_v1_consumer_proto_rawDescGZIP() []byte {
 	return file_admin_v1_consumer_proto_rawDescData
 }
 
-var file_admin_v1_consumer_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_admin_v1_consumer_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_admin_v1_consumer_proto_goTypes = []any{
 	(*Consumer)(nil),                     // 0: tidewire.admin.v1.Consumer
 	(*QueueSettings)(nil),                // 1: tidewire.admin.v1.QueueSettings
@@ -2311,64 +3131,76 @@ var file_admin_v1_consumer_proto_goTypes = []any{
 	(*RedriveConsumerRequest)(nil),       // 17: tidewire.admin.v1.RedriveConsumerRequest
 	(*RedriveConsumerResponse)(nil),      // 18: tidewire.admin.v1.RedriveConsumerResponse
 	(*DeadLetters)(nil),                  // 19: tidewire.admin.v1.DeadLetters
-	(*RejectRecordRequest)(nil),          // 20: tidewire.admin.v1.RejectRecordRequest
-	(*RejectRecordResponse)(nil),         // 21: tidewire.admin.v1.RejectRecordResponse
-	(*CheckQueueRequest)(nil),            // 22: tidewire.admin.v1.CheckQueueRequest
-	(*CheckQueueResponse)(nil),           // 23: tidewire.admin.v1.CheckQueueResponse
-	(*durationpb.Duration)(nil),          // 24: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),        // 25: google.protobuf.Timestamp
+	(*FailedJob)(nil),                    // 20: tidewire.admin.v1.FailedJob
+	(*ListFailedJobsRequest)(nil),        // 21: tidewire.admin.v1.ListFailedJobsRequest
+	(*ListFailedJobsResponse)(nil),       // 22: tidewire.admin.v1.ListFailedJobsResponse
+	(*DiscardFailedJobsRequest)(nil),     // 23: tidewire.admin.v1.DiscardFailedJobsRequest
+	(*DiscardFailedJobsResponse)(nil),    // 24: tidewire.admin.v1.DiscardFailedJobsResponse
+	(*RejectRecordRequest)(nil),          // 25: tidewire.admin.v1.RejectRecordRequest
+	(*RejectRecordResponse)(nil),         // 26: tidewire.admin.v1.RejectRecordResponse
+	(*CheckQueueRequest)(nil),            // 27: tidewire.admin.v1.CheckQueueRequest
+	(*CheckQueueResponse)(nil),           // 28: tidewire.admin.v1.CheckQueueResponse
+	(*durationpb.Duration)(nil),          // 29: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),        // 30: google.protobuf.Timestamp
 }
 var file_admin_v1_consumer_proto_depIdxs = []int32{
 	2,  // 0: tidewire.admin.v1.Consumer.lag:type_name -> tidewire.admin.v1.Lag
 	3,  // 1: tidewire.admin.v1.Consumer.partition_states:type_name -> tidewire.admin.v1.ConsumerPartition
 	1,  // 2: tidewire.admin.v1.Consumer.queue:type_name -> tidewire.admin.v1.QueueSettings
-	24, // 3: tidewire.admin.v1.Consumer.expire:type_name -> google.protobuf.Duration
+	29, // 3: tidewire.admin.v1.Consumer.expire:type_name -> google.protobuf.Duration
 	3,  // 4: tidewire.admin.v1.Consumer.most_idle:type_name -> tidewire.admin.v1.ConsumerPartition
-	25, // 5: tidewire.admin.v1.Consumer.next_due:type_name -> google.protobuf.Timestamp
-	24, // 6: tidewire.admin.v1.Consumer.longest_delay:type_name -> google.protobuf.Duration
-	25, // 7: tidewire.admin.v1.Consumer.paused_until:type_name -> google.protobuf.Timestamp
+	30, // 5: tidewire.admin.v1.Consumer.next_due:type_name -> google.protobuf.Timestamp
+	29, // 6: tidewire.admin.v1.Consumer.longest_delay:type_name -> google.protobuf.Duration
+	30, // 7: tidewire.admin.v1.Consumer.paused_until:type_name -> google.protobuf.Timestamp
 	0,  // 8: tidewire.admin.v1.Consumer.same_name:type_name -> tidewire.admin.v1.Consumer
-	24, // 9: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
-	24, // 10: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
-	25, // 11: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
+	29, // 9: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
+	29, // 10: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
+	30, // 11: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
 	2,  // 12: tidewire.admin.v1.ConsumerPartition.lag:type_name -> tidewire.admin.v1.Lag
-	24, // 13: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
-	24, // 14: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
+	29, // 13: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
+	29, // 14: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
 	4,  // 15: tidewire.admin.v1.ConsumerPartition.oldest:type_name -> tidewire.admin.v1.UnfinishedRecord
-	24, // 16: tidewire.admin.v1.ConsumerPartition.position_idle:type_name -> google.protobuf.Duration
-	24, // 17: tidewire.admin.v1.ConsumerPartition.since_lost:type_name -> google.protobuf.Duration
-	25, // 18: tidewire.admin.v1.ConsumerPartition.paused_until:type_name -> google.protobuf.Timestamp
-	25, // 19: tidewire.admin.v1.ConsumerPartition.next_due:type_name -> google.protobuf.Timestamp
-	24, // 20: tidewire.admin.v1.ConsumerPartition.oldest_delay:type_name -> google.protobuf.Duration
-	24, // 21: tidewire.admin.v1.ConsumerPartition.longest_delay:type_name -> google.protobuf.Duration
-	0,  // 22: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
-	7,  // 23: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
-	0,  // 24: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
-	25, // 25: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
-	12, // 26: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
-	7,  // 27: tidewire.admin.v1.SeekConsumerResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
-	19, // 28: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
-	5,  // 29: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
-	8,  // 30: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
-	10, // 31: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
-	13, // 32: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
-	15, // 33: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:input_type -> tidewire.admin.v1.DeleteStreamConsumerRequest
-	17, // 34: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
-	20, // 35: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
-	22, // 36: tidewire.admin.v1.QueueService.CheckQueue:input_type -> tidewire.admin.v1.CheckQueueRequest
-	6,  // 37: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
-	9,  // 38: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
-	11, // 39: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
-	14, // 40: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
-	16, // 41: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:output_type -> tidewire.admin.v1.DeleteStreamConsumerResponse
-	18, // 42: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
-	21, // 43: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
-	23, // 44: tidewire.admin.v1.QueueService.CheckQueue:output_type -> tidewire.admin.v1.CheckQueueResponse
-	37, // [37:45] is the sub-list for method output_type
-	29, // [29:37] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	29, // 16: tidewire.admin.v1.ConsumerPartition.position_idle:type_name -> google.protobuf.Duration
+	29, // 17: tidewire.admin.v1.ConsumerPartition.since_lost:type_name -> google.protobuf.Duration
+	30, // 18: tidewire.admin.v1.ConsumerPartition.paused_until:type_name -> google.protobuf.Timestamp
+	30, // 19: tidewire.admin.v1.ConsumerPartition.next_due:type_name -> google.protobuf.Timestamp
+	29, // 20: tidewire.admin.v1.ConsumerPartition.oldest_delay:type_name -> google.protobuf.Duration
+	29, // 21: tidewire.admin.v1.ConsumerPartition.longest_delay:type_name -> google.protobuf.Duration
+	4,  // 22: tidewire.admin.v1.ConsumerPartition.newest_failed:type_name -> tidewire.admin.v1.UnfinishedRecord
+	0,  // 23: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
+	7,  // 24: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
+	0,  // 25: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
+	30, // 26: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
+	12, // 27: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
+	7,  // 28: tidewire.admin.v1.SeekConsumerResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
+	19, // 29: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
+	20, // 30: tidewire.admin.v1.ListFailedJobsResponse.jobs:type_name -> tidewire.admin.v1.FailedJob
+	19, // 31: tidewire.admin.v1.DiscardFailedJobsResponse.jobs:type_name -> tidewire.admin.v1.DeadLetters
+	5,  // 32: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
+	8,  // 33: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
+	10, // 34: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
+	13, // 35: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
+	15, // 36: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:input_type -> tidewire.admin.v1.DeleteStreamConsumerRequest
+	17, // 37: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
+	25, // 38: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
+	21, // 39: tidewire.admin.v1.QueueService.ListFailedJobs:input_type -> tidewire.admin.v1.ListFailedJobsRequest
+	23, // 40: tidewire.admin.v1.QueueService.DiscardFailedJobs:input_type -> tidewire.admin.v1.DiscardFailedJobsRequest
+	27, // 41: tidewire.admin.v1.QueueService.CheckQueue:input_type -> tidewire.admin.v1.CheckQueueRequest
+	6,  // 42: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
+	9,  // 43: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
+	11, // 44: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
+	14, // 45: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
+	16, // 46: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:output_type -> tidewire.admin.v1.DeleteStreamConsumerResponse
+	18, // 47: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
+	26, // 48: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
+	22, // 49: tidewire.admin.v1.QueueService.ListFailedJobs:output_type -> tidewire.admin.v1.ListFailedJobsResponse
+	24, // 50: tidewire.admin.v1.QueueService.DiscardFailedJobs:output_type -> tidewire.admin.v1.DiscardFailedJobsResponse
+	28, // 51: tidewire.admin.v1.QueueService.CheckQueue:output_type -> tidewire.admin.v1.CheckQueueResponse
+	42, // [42:52] is the sub-list for method output_type
+	32, // [32:42] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_consumer_proto_init() }
@@ -2382,14 +3214,17 @@ func file_admin_v1_consumer_proto_init() {
 		(*SeekConsumerRequest_Offset)(nil),
 		(*SeekConsumerRequest_Time)(nil),
 	}
-	file_admin_v1_consumer_proto_msgTypes[20].OneofWrappers = []any{}
+	file_admin_v1_consumer_proto_msgTypes[17].OneofWrappers = []any{}
+	file_admin_v1_consumer_proto_msgTypes[21].OneofWrappers = []any{}
+	file_admin_v1_consumer_proto_msgTypes[23].OneofWrappers = []any{}
+	file_admin_v1_consumer_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_consumer_proto_rawDesc), len(file_admin_v1_consumer_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   24,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

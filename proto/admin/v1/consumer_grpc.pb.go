@@ -47,8 +47,8 @@ type ConsumerServiceClient interface {
 	DeleteConsumer(ctx context.Context, in *DeleteConsumerRequest, opts ...grpc.CallOption) (*DeleteConsumerResponse, error)
 	// DeleteStreamConsumer is DeleteConsumer for one stream. Consumers of the same name in other streams stay.
 	DeleteStreamConsumer(ctx context.Context, in *DeleteStreamConsumerRequest, opts ...grpc.CallOption) (*DeleteStreamConsumerResponse, error)
-	// RedriveConsumer publishes dead letters of a queue again, each once and under the subject that it had before. The letters stay where they
-	// are, but later calls pass over them: the queue NAME.redrive remembers them.
+	// RedriveConsumer gives failed jobs and the records of dead letters to their queue again, and to no other consumer. The letters stay where
+	// they are, but later calls pass over them: the queue NAME.redrive remembers them. Repeat the call with next_page_token until that is empty.
 	RedriveConsumer(ctx context.Context, in *RedriveConsumerRequest, opts ...grpc.CallOption) (*RedriveConsumerResponse, error)
 }
 
@@ -140,8 +140,8 @@ type ConsumerServiceServer interface {
 	DeleteConsumer(context.Context, *DeleteConsumerRequest) (*DeleteConsumerResponse, error)
 	// DeleteStreamConsumer is DeleteConsumer for one stream. Consumers of the same name in other streams stay.
 	DeleteStreamConsumer(context.Context, *DeleteStreamConsumerRequest) (*DeleteStreamConsumerResponse, error)
-	// RedriveConsumer publishes dead letters of a queue again, each once and under the subject that it had before. The letters stay where they
-	// are, but later calls pass over them: the queue NAME.redrive remembers them.
+	// RedriveConsumer gives failed jobs and the records of dead letters to their queue again, and to no other consumer. The letters stay where
+	// they are, but later calls pass over them: the queue NAME.redrive remembers them. Repeat the call with next_page_token until that is empty.
 	RedriveConsumer(context.Context, *RedriveConsumerRequest) (*RedriveConsumerResponse, error)
 	mustEmbedUnimplementedConsumerServiceServer()
 }
@@ -337,19 +337,26 @@ var ConsumerService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	QueueService_RejectRecord_FullMethodName = "/tidewire.admin.v1.QueueService/RejectRecord"
-	QueueService_CheckQueue_FullMethodName   = "/tidewire.admin.v1.QueueService/CheckQueue"
+	QueueService_RejectRecord_FullMethodName      = "/tidewire.admin.v1.QueueService/RejectRecord"
+	QueueService_ListFailedJobs_FullMethodName    = "/tidewire.admin.v1.QueueService/ListFailedJobs"
+	QueueService_DiscardFailedJobs_FullMethodName = "/tidewire.admin.v1.QueueService/DiscardFailedJobs"
+	QueueService_CheckQueue_FullMethodName        = "/tidewire.admin.v1.QueueService/CheckQueue"
 )
 
 // QueueServiceClient is the client API for QueueService service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// QueueService changes single records of work queues, and checks the permissions for a queue.
+// QueueService handles the failed jobs and single records of work queues, and checks the permissions for a queue.
 type QueueServiceClient interface {
-	// RejectRecord dead-letters an unacked record of a queue, as if a worker had rejected it. The next record of its key then follows. A
-	// worker that has the record is not stopped.
+	// RejectRecord makes an unacked record of a queue a failed job or a dead letter, as if a worker had rejected it. The next record of its key
+	// then follows. A worker that has the record is not stopped.
 	RejectRecord(ctx context.Context, in *RejectRecordRequest, opts ...grpc.CallOption) (*RejectRecordResponse, error)
+	// ListFailedJobs returns or counts the failed jobs and the dead letters of a queue.
+	ListFailedJobs(ctx context.Context, in *ListFailedJobsRequest, opts ...grpc.CallOption) (*ListFailedJobsResponse, error)
+	// DiscardFailedJobs ends failed jobs and dead letters, so that no redrive takes them. It deletes no record. Repeat the call with
+	// next_page_token until that is empty.
+	DiscardFailedJobs(ctx context.Context, in *DiscardFailedJobsRequest, opts ...grpc.CallOption) (*DiscardFailedJobsResponse, error)
 	// CheckQueue fails if the caller lacks a permission that a consumer with these settings needs. It changes nothing.
 	CheckQueue(ctx context.Context, in *CheckQueueRequest, opts ...grpc.CallOption) (*CheckQueueResponse, error)
 }
@@ -372,6 +379,26 @@ func (c *queueServiceClient) RejectRecord(ctx context.Context, in *RejectRecordR
 	return out, nil
 }
 
+func (c *queueServiceClient) ListFailedJobs(ctx context.Context, in *ListFailedJobsRequest, opts ...grpc.CallOption) (*ListFailedJobsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListFailedJobsResponse)
+	err := c.cc.Invoke(ctx, QueueService_ListFailedJobs_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *queueServiceClient) DiscardFailedJobs(ctx context.Context, in *DiscardFailedJobsRequest, opts ...grpc.CallOption) (*DiscardFailedJobsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DiscardFailedJobsResponse)
+	err := c.cc.Invoke(ctx, QueueService_DiscardFailedJobs_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *queueServiceClient) CheckQueue(ctx context.Context, in *CheckQueueRequest, opts ...grpc.CallOption) (*CheckQueueResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CheckQueueResponse)
@@ -386,11 +413,16 @@ func (c *queueServiceClient) CheckQueue(ctx context.Context, in *CheckQueueReque
 // All implementations must embed UnimplementedQueueServiceServer
 // for forward compatibility.
 //
-// QueueService changes single records of work queues, and checks the permissions for a queue.
+// QueueService handles the failed jobs and single records of work queues, and checks the permissions for a queue.
 type QueueServiceServer interface {
-	// RejectRecord dead-letters an unacked record of a queue, as if a worker had rejected it. The next record of its key then follows. A
-	// worker that has the record is not stopped.
+	// RejectRecord makes an unacked record of a queue a failed job or a dead letter, as if a worker had rejected it. The next record of its key
+	// then follows. A worker that has the record is not stopped.
 	RejectRecord(context.Context, *RejectRecordRequest) (*RejectRecordResponse, error)
+	// ListFailedJobs returns or counts the failed jobs and the dead letters of a queue.
+	ListFailedJobs(context.Context, *ListFailedJobsRequest) (*ListFailedJobsResponse, error)
+	// DiscardFailedJobs ends failed jobs and dead letters, so that no redrive takes them. It deletes no record. Repeat the call with
+	// next_page_token until that is empty.
+	DiscardFailedJobs(context.Context, *DiscardFailedJobsRequest) (*DiscardFailedJobsResponse, error)
 	// CheckQueue fails if the caller lacks a permission that a consumer with these settings needs. It changes nothing.
 	CheckQueue(context.Context, *CheckQueueRequest) (*CheckQueueResponse, error)
 	mustEmbedUnimplementedQueueServiceServer()
@@ -405,6 +437,12 @@ type UnimplementedQueueServiceServer struct{}
 
 func (UnimplementedQueueServiceServer) RejectRecord(context.Context, *RejectRecordRequest) (*RejectRecordResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RejectRecord not implemented")
+}
+func (UnimplementedQueueServiceServer) ListFailedJobs(context.Context, *ListFailedJobsRequest) (*ListFailedJobsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListFailedJobs not implemented")
+}
+func (UnimplementedQueueServiceServer) DiscardFailedJobs(context.Context, *DiscardFailedJobsRequest) (*DiscardFailedJobsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DiscardFailedJobs not implemented")
 }
 func (UnimplementedQueueServiceServer) CheckQueue(context.Context, *CheckQueueRequest) (*CheckQueueResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CheckQueue not implemented")
@@ -448,6 +486,42 @@ func _QueueService_RejectRecord_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _QueueService_ListFailedJobs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListFailedJobsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueueServiceServer).ListFailedJobs(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: QueueService_ListFailedJobs_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueueServiceServer).ListFailedJobs(ctx, req.(*ListFailedJobsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _QueueService_DiscardFailedJobs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DiscardFailedJobsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueueServiceServer).DiscardFailedJobs(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: QueueService_DiscardFailedJobs_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueueServiceServer).DiscardFailedJobs(ctx, req.(*DiscardFailedJobsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _QueueService_CheckQueue_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(CheckQueueRequest)
 	if err := dec(in); err != nil {
@@ -476,6 +550,14 @@ var QueueService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RejectRecord",
 			Handler:    _QueueService_RejectRecord_Handler,
+		},
+		{
+			MethodName: "ListFailedJobs",
+			Handler:    _QueueService_ListFailedJobs_Handler,
+		},
+		{
+			MethodName: "DiscardFailedJobs",
+			Handler:    _QueueService_DiscardFailedJobs_Handler,
 		},
 		{
 			MethodName: "CheckQueue",

@@ -32,14 +32,16 @@ type ConsumerSettings struct {
 	Filters []string `protobuf:"bytes,1,rep,name=filters,proto3" json:"filters,omitempty"`
 	// Only for a queue: a record that is not acked for this long is redelivered. Default 30 seconds.
 	AckWait *durationpb.Duration `protobuf:"bytes,2,opt,name=ack_wait,json=ackWait,proto3" json:"ack_wait,omitempty"`
-	// Only for a queue: after this number of deliveries, a record is dead-lettered. Default: never.
+	// Only for a queue: after this number of deliveries, a record fails for good. Default: never.
 	MaxDeliveries uint32 `protobuf:"varint,3,opt,name=max_deliveries,json=maxDeliveries,proto3" json:"max_deliveries,omitempty"`
 	// Only for a queue: the delays after the first, second and each later failure. The last one repeats. Default 1 second.
 	Backoff []*durationpb.Duration `protobuf:"bytes,4,rep,name=backoff,proto3" json:"backoff,omitempty"`
-	// Only for a queue: the subject of dead letters. Default: the queue drops them.
+	// Only for a queue: the subject of dead letters. Default: the queue keeps failed jobs.
 	DeadLetter string `protobuf:"bytes,5,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
 	// The cluster removes the consumer after this time without members. Default: never.
-	Expire        *durationpb.Duration `protobuf:"bytes,6,opt,name=expire,proto3" json:"expire,omitempty"`
+	Expire *durationpb.Duration `protobuf:"bytes,6,opt,name=expire,proto3" json:"expire,omitempty"`
+	// Only for a queue without dead_letter: drop a job that fails for good. Default: keep it until it is redriven or discarded.
+	DiscardFailed bool `protobuf:"varint,7,opt,name=discard_failed,json=discardFailed,proto3" json:"discard_failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -114,6 +116,13 @@ func (x *ConsumerSettings) GetExpire() *durationpb.Duration {
 		return x.Expire
 	}
 	return nil
+}
+
+func (x *ConsumerSettings) GetDiscardFailed() bool {
+	if x != nil {
+		return x.DiscardFailed
+	}
+	return false
 }
 
 type CreateConsumerRequest struct {
@@ -743,7 +752,7 @@ var File_admin_v1_consumeradmin_proto protoreflect.FileDescriptor
 
 const file_admin_v1_consumeradmin_proto_rawDesc = "" +
 	"\n" +
-	"\x1cadmin/v1/consumeradmin.proto\x12\x11tidewire.admin.v1\x1a\x17admin/v1/consumer.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x92\x02\n" +
+	"\x1cadmin/v1/consumeradmin.proto\x12\x11tidewire.admin.v1\x1a\x17admin/v1/consumer.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb9\x02\n" +
 	"\x10ConsumerSettings\x12\x18\n" +
 	"\afilters\x18\x01 \x03(\tR\afilters\x124\n" +
 	"\back_wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\aackWait\x12%\n" +
@@ -751,7 +760,8 @@ const file_admin_v1_consumeradmin_proto_rawDesc = "" +
 	"\abackoff\x18\x04 \x03(\v2\x19.google.protobuf.DurationR\abackoff\x12\x1f\n" +
 	"\vdead_letter\x18\x05 \x01(\tR\n" +
 	"deadLetter\x121\n" +
-	"\x06expire\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x06expire\"\xde\x01\n" +
+	"\x06expire\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x06expire\x12%\n" +
+	"\x0ediscard_failed\x18\a \x01(\bR\rdiscardFailed\"\xde\x01\n" +
 	"\x15CreateConsumerRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12?\n" +

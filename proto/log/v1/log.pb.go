@@ -1388,11 +1388,11 @@ type QueueSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// How long a client may take for a record. Then another client gets it. Default 30 s.
 	AckWait *durationpb.Duration `protobuf:"bytes,1,opt,name=ack_wait,json=ackWait,proto3" json:"ack_wait,omitempty"`
-	// How often the queue delivers a record before it becomes a dead letter. Default: for ever.
+	// How often the queue delivers a record before it becomes a failed job or a dead letter. Default: for ever.
 	MaxDeliveries uint32 `protobuf:"varint,2,opt,name=max_deliveries,json=maxDeliveries,proto3" json:"max_deliveries,omitempty"`
 	// How long the queue waits after the first, second and each later failure of a record. The last one repeats. Default 1 s.
 	Backoff []*durationpb.Duration `protobuf:"bytes,3,rep,name=backoff,proto3" json:"backoff,omitempty"`
-	// Subject under which the queue publishes dead letters. A stream must capture it. By default the queue drops these records.
+	// Subject under which the queue publishes dead letters. A stream must capture it. By default the queue keeps these records as failed jobs.
 	DeadLetter    string `protobuf:"bytes,4,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1569,7 +1569,7 @@ type Answer_Retry struct {
 }
 
 type Answer_Reject struct {
-	// The record can never be processed. It becomes a dead letter, with this reason.
+	// The record can never be processed. It becomes a failed job or a dead letter, with this reason.
 	Reject string `protobuf:"bytes,4,opt,name=reject,proto3,oneof"`
 }
 

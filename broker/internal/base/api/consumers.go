@@ -70,16 +70,20 @@ type ConsumerState struct {
 	// known, or there is none.
 	Oldest int64 `json:",omitzero"`
 	// Speed is how many records a second it processes, including those that its filters leave out.
-	Speed    float64       `json:",omitzero"`
-	Idle     time.Duration `json:",omitzero"`  // it has had unfinished records for so long and finished none
-	To       uint64        `json:",omitzero"`  // after a move: the new position
-	Moved    *Moved        `json:",omitempty"` // after a move
-	Rejected *Rejected     `json:",omitempty"` // after a Reject; nil if the queue has no such unfinished record
-	Lost     uint64        `json:",omitzero"`  // unfinished records that retention has deleted
-	Full     bool          `json:",omitzero"`  // a queue takes no later records until some are finished
+	Speed         float64       `json:",omitzero"`
+	Idle          time.Duration `json:",omitzero"`  // it has had unfinished records for so long and finished none
+	To            uint64        `json:",omitzero"`  // after a move: the new position
+	Moved         *Moved        `json:",omitempty"` // after a move
+	Rejected      *Rejected     `json:",omitempty"` // after a Reject; nil if the queue has no such unfinished record
+	Lost          uint64        `json:",omitzero"`  // unfinished records that retention has deleted
+	Failed        uint64        `json:",omitzero"`  // the failed jobs of a queue
+	CanKeepFailed bool          `json:",omitzero"`  // see adminv1.QueueSettings
+	FullOfFailed  bool          `json:",omitzero"`  // it is Full because of them
+	Full          bool          `json:",omitzero"`  // a queue takes no later records until some are finished
 
 	// The fields below are those of adminv1.ConsumerPartition.
 	OldestRecord *UnfinishedRecord `json:",omitempty"`
+	NewestFailed *UnfinishedRecord `json:",omitempty"`
 	PositionIdle time.Duration     `json:",omitempty"`
 	Crowding     float64           `json:",omitempty"`
 	SinceLost    *time.Duration    `json:",omitempty"`
@@ -156,45 +160,7 @@ func (c *ConsumerState) Unfinished() uint64 {
 	return c.High - first - min(c.Above, c.High-first)
 }
 
-// Redrive says which dead letters of a queue are published again.
-type Redrive struct {
-	Consumer   string
-	Filters    []string // of the queue. A letter with another subject is not one of its letters
-	DeadLetter string   // the subject of the letters
-	Reason     string   // only those whose reason contains this
-	Subject    string   // only those whose subject matched this filter; empty: all
-	Count      int      // at most
-	Check      bool     // publish none
-}
-
-// RedriveSuffix turns the name of a queue into that of its tracking queue, which remembers which of its dead letters
-// were published again.
-const RedriveSuffix = ".redrive"
-
-// Redriven is the result of a Redrive.
-type Redriven struct {
-	Published int
-	Letters   []DeadLetters // with Redrive.Check
-}
-
-// DeadLetters are the dead letters with the same reason and subject.
-type DeadLetters struct {
-	Reason, Subject string
-	Count           uint64
-}
-
-// Add adds letters to those with the same reason and subject.
-func (r *Redriven) Add(more DeadLetters) {
-	for i := range r.Letters {
-		if l := &r.Letters[i]; l.Reason == more.Reason && l.Subject == more.Subject {
-			l.Count += more.Count
-			return
-		}
-	}
-	r.Letters = append(r.Letters, more)
-}
-
-// Reject names the record of a queue that becomes a dead letter.
+// Reject names the record of a queue that becomes a dead letter or a failed job.
 type Reject struct {
 	Offset uint64
 	Reason string
@@ -204,6 +170,7 @@ type Reject struct {
 type Rejected struct {
 	Subject    string
 	Deliveries uint32 // that have failed
+	Kept       bool   `json:",omitempty"` // it becomes a failed job
 }
 
 // Unwatched reports whether the state is that of an idle Kafka group which its node leaves out of background checks,

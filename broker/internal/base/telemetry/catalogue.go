@@ -241,6 +241,9 @@ var (
 	consumerOldest = define("tidewire_consumer_oldest_seconds", gauge, "seconds",
 		"How long ago the node received the oldest record that a consumer has not committed or acked; 0 if there is none.",
 		"stream", "consumer")
+	consumerFailed = define("tidewire_consumer_failed_jobs", gauge, "jobs",
+		"Failed jobs that a queue keeps until somebody redrives or discards them, in the partitions that this node leads.",
+		"stream", "consumer")
 	consumerStalled = define("tidewire_consumer_stalled_seconds", gauge, "seconds",
 		"How long the slowest member of a consumer group has committed none of the records that it holds. If this grows, a member hangs, and nobody else reads the partition: tidewire consumer show names it. Only the leader of the partition knows.")
 

@@ -242,6 +242,7 @@ func (c *collector) collectState(emit emitter, s *State) {
 			age = max(time.Since(time.UnixMilli(b.Oldest)).Seconds(), 0)
 		}
 		emit(consumerOldest, age, b.Stream, b.Consumer)
+		emit(consumerFailed, float64(b.Failed), b.Stream, b.Consumer)
 	}
 }
 

@@ -127,8 +127,9 @@ type Budget struct {
 type Backlog struct {
 	Stream, Consumer string
 	Records          uint64
-	Oldest           int64 // when the node received the oldest of them, plus OldestDelay, Unix ms; 0: not known, or there is none
-	OldestDelay      int64 // the delay of that record in a queue, ms
+	Failed           uint64 // the failed jobs of a queue, which are not in Records
+	Oldest           int64  // when the node received the oldest of them, plus OldestDelay, Unix ms; 0: not known, or there is none
+	OldestDelay      int64  // the delay of that record in a queue, ms
 }
 
 // Add adds what another partition or consumer has left.

@@ -250,12 +250,14 @@ func mergeSettings(c *definitions.Consumer, views []*consume.View) {
 			to.MaxDeliveries = from.MaxDeliveries
 			to.Backoff = from.Backoff
 			to.Expire = from.Expire
+			to.DiscardFailed = from.DiscardFailed
 			first = false
 		}
 		if cmp.Or(from.AckWait, consumers.DefaultAckWait) > cmp.Or(to.AckWait, consumers.DefaultAckWait) {
 			to.AckWait = from.AckWait
 		}
 		to.MaxDeliveries = looser(to.MaxDeliveries, from.MaxDeliveries)
+		to.DiscardFailed = to.DiscardFailed && from.DiscardFailed
 		to.Expire = looser(to.Expire, from.Expire)
 		// Take a dead-letter subject only if the copies that have it cover all filters of c.
 		covered := filtersWithDeadLetter(from.DeadLetter, views, from.Filters, to.Filters)

@@ -40,5 +40,9 @@ func mergedSettings(q *wire.Consume, current *wire.ConsumerConfig, intent scope.
 	if keep&wire.SettingExpire != 0 {
 		c.Expire = current.Expire
 	}
+	// No frame has this setting, so only an update turns it off.
+	if intent != scope.ToUpdate || keep&wire.SettingDiscardFailed != 0 {
+		c.DiscardFailed = c.DiscardFailed || current.DiscardFailed
+	}
 	return c
 }

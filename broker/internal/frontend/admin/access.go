@@ -59,6 +59,8 @@ var actions = map[string]auth.Action{
 	"/tidewire.admin.v1.ConsumerAdminService/PauseConsumer":        auth.ChangeConsumer,
 	"/tidewire.admin.v1.ConsumerAdminService/ResumeConsumer":       auth.ChangeConsumer,
 	"/tidewire.admin.v1.QueueService/RejectRecord":                 auth.ChangeConsumer,
+	"/tidewire.admin.v1.QueueService/ListFailedJobs":               auth.Describe,
+	"/tidewire.admin.v1.QueueService/DiscardFailedJobs":            auth.ChangeConsumer,
 	"/tidewire.admin.v1.QueueService/CheckQueue":                   auth.Describe,
 
 	"/tidewire.admin.v1.NodeService/GetNode":     auth.DescribeNode,

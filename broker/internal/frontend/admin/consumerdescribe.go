@@ -35,6 +35,8 @@ func (n *consumerSet) describe(partitions bool) *adminv1.Consumer {
 			AckWait:       durationpb.New(cmp.Or(firstConfig.AckWait, consumers.DefaultAckWait)),
 			MaxDeliveries: firstConfig.MaxDeliveries,
 			DeadLetter:    firstConfig.DeadLetter,
+			DiscardFailed: firstConfig.DiscardFailed,
+			CanKeepFailed: len(states) == 0 || states[0].CanKeepFailed,
 		}
 		for _, wait := range firstConfig.Backoff {
 			c.Queue.Backoff = append(c.Queue.Backoff, durationpb.New(wait))
@@ -91,6 +93,7 @@ func (n *consumerSet) describe(partitions bool) *adminv1.Consumer {
 		addOtherPartitions(c, &st.Others)
 		c.Speed += st.Speed
 		c.Lost += st.Lost
+		c.Failed += st.Failed
 		c.Full = c.Full || st.Full
 		c.Streams = append(c.Streams, st.Stream.Name)
 		partition := &adminv1.ConsumerPartition{
@@ -107,6 +110,8 @@ func (n *consumerSet) describe(partitions bool) *adminv1.Consumer {
 			Lag:           lag,
 			Lost:          st.Lost,
 			Full:          st.Full,
+			Failed:        st.Failed,
+			FullOfFailed:  st.FullOfFailed,
 			Crowding:      st.Crowding,
 			LostAtLeast:   st.LostAtLeast,
 			Rejoining:     st.Rejoining,
@@ -134,15 +139,9 @@ func (n *consumerSet) describe(partitions bool) *adminv1.Consumer {
 		if st.SinceLost != nil {
 			partition.SinceLost = durationpb.New(*st.SinceLost)
 		}
-		if r := st.OldestRecord; r != nil && partitions {
-			partition.Oldest = &adminv1.UnfinishedRecord{
-				Offset:    r.Offset,
-				Subject:   r.Subject,
-				Key:       r.Key,
-				Failures:  r.Failures,
-				LastError: strings.ToValidUTF8(r.LastError, "\uFFFD"),
-				Rejected:  r.Rejected,
-			}
+		if partitions {
+			partition.Oldest = unfinishedMessage(st.OldestRecord)
+			partition.NewestFailed = unfinishedMessage(st.NewestFailed)
 		}
 		if st.Stalled > 0 {
 			partition.Stalled = durationpb.New(st.Stalled)
@@ -181,6 +180,21 @@ func addOtherPartitions(c *adminv1.Consumer, others *api.OtherPartitions) {
 	}
 }
 
+// unfinishedMessage converts a record, which may be nil.
+func unfinishedMessage(r *api.UnfinishedRecord) *adminv1.UnfinishedRecord {
+	if r == nil {
+		return nil
+	}
+	return &adminv1.UnfinishedRecord{
+		Offset:    r.Offset,
+		Subject:   r.Subject,
+		Key:       r.Key,
+		Failures:  r.Failures,
+		LastError: strings.ToValidUTF8(r.LastError, "\uFFFD"),
+		Rejected:  r.Rejected,
+	}
+}
+
 // withFilters appends to all the filters from more that it does not have yet.
 func withFilters(all, more []string) []string {
 	for _, f := range more {
@@ -195,5 +209,5 @@ func withFilters(all, more []string) []string {
 func sameSettings(a, b *wire.ConsumerConfig) bool {
 	sameWait := cmp.Or(a.AckWait, consumers.DefaultAckWait) == cmp.Or(b.AckWait, consumers.DefaultAckWait)
 	sameRetries := a.MaxDeliveries == b.MaxDeliveries && slices.Equal(a.Backoff, b.Backoff) && a.DeadLetter == b.DeadLetter
-	return sameWait && sameRetries && a.Expire == b.Expire
+	return sameWait && sameRetries && a.DiscardFailed == b.DiscardFailed && a.Expire == b.Expire
 }

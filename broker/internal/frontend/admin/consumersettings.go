@@ -43,6 +43,9 @@ func (s *Server) CreateConsumer(
 	}
 	streams, err := s.streamsFor(ctx, q)
 	if err == nil {
+		err = s.checkFormat(&q.Config)
+	}
+	if err == nil {
 		err = s.engineFor(ctx).DeclareConsumer(ctx, streams, q, scope.ToCreate)
 	}
 	if err != nil {
@@ -60,6 +63,9 @@ func (s *Server) UpdateConsumer(
 		return nil, err
 	}
 	q, err := consumerUpdate(r, n)
+	if err == nil {
+		err = s.checkFormat(&q.Config)
+	}
 	newFilters := slices.Contains(pathsOf(r), "filters")
 	switch {
 	case err != nil:
@@ -74,6 +80,14 @@ func (s *Server) UpdateConsumer(
 		return nil, err
 	}
 	return new(adminv1.UpdateConsumerResponse), nil
+}
+
+// checkFormat returns an error if the cluster's data format cannot store the settings.
+func (s *Server) checkFormat(c *wire.ConsumerConfig) error {
+	if !c.DiscardFailed {
+		return nil
+	}
+	return s.consumers.RequireFailedJobs("the setting discard_failed")
 }
 
 // updateDefined changes the settings of a consumer that the catalog defines. New filters must match at least one of the
@@ -99,7 +113,7 @@ var errFiltersMatchOtherStreams = badField("settings.filters",
 	"match none of the streams that the consumer reads: create another consumer")
 
 // keepAll has the bits of all settings. An update clears the bits of the settings that it changes.
-var keepAll = new(wire.ConsumerConfig).Unset()
+var keepAll = new(wire.ConsumerConfig).Unset() | wire.SettingDiscardFailed
 
 // settingBits maps each valid path of an update mask to the bit of its setting.
 var settingBits = map[string]wire.SettingBits{
@@ -108,6 +122,7 @@ var settingBits = map[string]wire.SettingBits{
 	"backoff":        wire.SettingBackoff,
 	"max_deliveries": wire.SettingMaxDeliveries,
 	"dead_letter":    wire.SettingDeadLetter,
+	"discard_failed": wire.SettingDiscardFailed,
 	"expire":         wire.SettingExpire,
 }
 
@@ -182,6 +197,7 @@ func configOf(kind wire.ConsumerKind, s *adminv1.ConsumerSettings) (c wire.Consu
 		AckWait:       duration("ack_wait", s.GetAckWait()),
 		MaxDeliveries: s.GetMaxDeliveries(),
 		DeadLetter:    s.GetDeadLetter(),
+		DiscardFailed: s.GetDiscardFailed(),
 		Expire:        duration("expire", s.GetExpire()),
 	}
 	for _, delay := range s.GetBackoff() {
@@ -191,6 +207,7 @@ func configOf(kind wire.ConsumerKind, s *adminv1.ConsumerSettings) (c wire.Consu
 		isUnset := c.Unset()&settingBits[field] != 0
 		check(kind == wire.KindQueue || isUnset, field, "needs a queue, and this is a consumer group")
 	}
+	check(kind == wire.KindQueue || !c.DiscardFailed, "discard_failed", "needs a queue, and this is a consumer group")
 	check(len(c.Backoff) <= wire.MaxBackoff, "backoff", "has %d delays, limit %d", len(c.Backoff), wire.MaxBackoff)
 	check(len(c.Filters) > 0 && len(c.Filters) <= wire.MaxStreamSubjects, "filters", "give 1 to %d", wire.MaxStreamSubjects)
 	for _, f := range c.Filters {

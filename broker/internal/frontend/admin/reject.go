@@ -61,6 +61,7 @@ func (s *Server) RejectRecord(ctx context.Context, r *adminv1.RejectRecordReques
 		Subject:    record.Subject,
 		Deliveries: record.Deliveries,
 		DeadLetter: changed[0].Config.DeadLetter,
+		Kept:       record.Kept,
 	}, nil
 }
 

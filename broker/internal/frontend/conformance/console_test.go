@@ -32,7 +32,7 @@ var consoleDoor = &adapter[*browser]{
 			"they return figures, and no record":              "PastPulses StreamPast ConsumerPast GetClusterForecast GetAutopilot",
 			"they concern clients":                            "ListClients GetClient Disconnect",
 			"they are a Search that selects other records":    "ListKeys ListDeadLetters",
-			"it is the method of gRPC, which is no operation": "RedriveConsumer",
+			"it is the method of gRPC, which is no operation": "RedriveConsumer ListFailedJobs",
 		},
 	},
 	dial: func(u *user) *browser {

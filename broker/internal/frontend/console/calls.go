@@ -51,6 +51,7 @@ func (c *Console) allCalls() map[string]call {
 		"GetConsumer":        callOf(adminv1.ConsumerService_GetConsumer_FullMethodName, c.admin.GetConsumer),
 		"SeekConsumer":       callOf(adminv1.ConsumerService_SeekConsumer_FullMethodName, c.seek),
 		"RedriveConsumer":    callOf(adminv1.ConsumerService_RedriveConsumer_FullMethodName, c.redrive),
+		"ListFailedJobs":     callOf(adminv1.QueueService_ListFailedJobs_FullMethodName, c.admin.ListFailedJobs),
 		"ListClients":        callOf(adminv1.ClientService_ListClients_FullMethodName, c.admin.ListClients),
 		"GetClient":          callOf(adminv1.ClientService_GetClient_FullMethodName, c.admin.GetClient),
 		"Disconnect":         callOf(adminv1.ClientService_DisconnectClients_FullMethodName, c.disconnect),

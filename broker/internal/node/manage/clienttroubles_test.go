@@ -27,7 +27,7 @@ import (
 func TestDropsOutliveRestarts(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	n := StartNode(t, dir)
+	n := StartNode(t, dir, dropsJobs)
 	st := CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 	elapse(time.Until(time.Now().Truncate(time.Second).Add(time.Second)))
 	seek := "consumer seek mail " + time.Now().UTC().Format(time.RFC3339)
@@ -39,13 +39,13 @@ func TestDropsOutliveRestarts(t *testing.T) {
 	}
 	for range 2 {
 		StopNode(t, n)
-		n = StartNode(t, dir)
+		n = StartNode(t, dir, dropsJobs)
 		wantFinding(t, n, "consumer-dropping", "dropped 3 records", seek)
 	}
 	n.Failures.Forget(func(*diagnose.Cause) bool { return true })
 	for _, corrupt := range []string{`[{"kind":"dropped","consumer":"mail","tot`, "\x00\xff", ""} {
 		StopNode(t, n)
-		n = StartNode(t, dir)
+		n = StartNode(t, dir, dropsJobs)
 		wantFinding(t, n, "consumer-dropping")
 		elapse(2 * time.Second)
 		if err := os.WriteFile(file, []byte(corrupt), 0o600); err != nil {

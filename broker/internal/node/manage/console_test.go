@@ -135,6 +135,7 @@ func TestMatrixOfConsole(t *testing.T) {
 		{"ListDeadLetters", `{"queue": "workers", "subject": "orders.new"}`, Subscribers},
 		{"ListDeadLetters", `{"queue": "workers", "subject": "secret.plan"}`, Admins},
 		{"RedriveConsumer", `{"consumer": "workers"}`, Admins}, // it needs the rights to read and to publish
+		{"ListFailedJobs", `{"consumer": "workers"}`, Subscribers},
 		{"ListKeys", `{"store": "made.users"}`, Subscribers},
 		{"GetValue", `{"stream": "made.users", "key": "aw=="}`, Subscribers},
 		{"GetHistory", `{"stream": "made.users", "key": "aw=="}`, Subscribers},

@@ -75,6 +75,9 @@ func infoOf(st *catalog.Stream) wire.StreamInfo {
 	return wire.StreamInfo{ID: st.ID, MapVersion: st.MapVersion}
 }
 
+// dropsJobs holds the data format back, so that a queue without a dead-letter subject drops the jobs that fail.
+func dropsJobs(c *env.Config) { c.MaxFormat = catalog.FloorFormat }
+
 // failJobs publishes jobs. A worker of the queue mail fails on all three deliveries of each.
 func failJobs(connect func() *WireClient, st *catalog.Stream, jobs uint64, dead string) {
 	p := &ConsumerPeer{WireClient: connect()}
@@ -96,7 +99,7 @@ func TestQueueFailuresAreCounted(t *testing.T) {
 	for _, x := range []struct{ dead, kind, finding string }{
 		{"", diagnose.Dropped, "consumer-dropping"}, {"dead", diagnose.DeadLettered, "consumer-dead-letters"},
 	} {
-		n := StartNode(t, t.TempDir(), ServeNATS)
+		n := StartNode(t, t.TempDir(), ServeNATS, dropsJobs)
 		st := CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 		if x.dead != "" {
 			CreateOn(t, n, catalog.StreamSpec{Name: "dead", Subjects: []string{"dead", "$JS.EVENT.ADVISORY.CONSUMER.>"}})
@@ -120,7 +123,7 @@ func TestQueueFailuresAreCounted(t *testing.T) {
 
 func TestErasureRemovesQuotedErrors(t *testing.T) {
 	t.Parallel()
-	n := StartNode(t, t.TempDir())
+	n := StartNode(t, t.TempDir(), dropsJobs)
 	st := CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 	failJobs(func() *WireClient { return ConnectConsumer(t, n).WireClient }, st, 1, "")
 	wantFinding(t, n, "consumer-dropping", "no address")
@@ -304,7 +307,7 @@ func TestCredentialsOfOpenConnections(t *testing.T) {
 func TestFailuresOfOtherTeamsAreHidden(t *testing.T) {
 	t.Parallel()
 	ca := NewCA(t)
-	m := NewMatrixOf(t, ca, StartSecure(t, ca))
+	m := NewMatrixOf(t, ca, StartSecure(t, ca, dropsJobs))
 	const bank Role = "bank"
 	var err error
 	m.Certs[bank], err = creds.Open(ca.Client("bank", func(c *x509.Certificate) { c.NotBefore = c.NotBefore.AddDate(0, 0, -1) }), creds.Client)

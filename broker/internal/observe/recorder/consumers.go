@@ -114,7 +114,12 @@ func valuesOfConsumer(c *definitions.Consumer) map[string]string {
 	if c.Config.Kind == wire.KindQueue {
 		kind = "queue"
 	}
+	discards := ""
+	if c.Config.DiscardFailed {
+		discards = "true"
+	}
 	return map[string]string{
+		"discard_failed": discards,
 		"kind":           kind,
 		"filters":        strings.Join(c.Config.Filters, " "),
 		"ack_wait":       duration(c.Config.AckWait),

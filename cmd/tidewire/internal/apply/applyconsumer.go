@@ -45,6 +45,7 @@ func settingsOf(c *applyplan.Consumer) *adminv1.ConsumerSettings {
 		AckWait:       durationpb.New(c.AckWait),
 		MaxDeliveries: uint32(c.MaxDeliveries),
 		DeadLetter:    c.DeadLetter,
+		DiscardFailed: c.DiscardFailed,
 		Expire:        durationpb.New(c.Expire),
 	}
 	for _, delay := range c.Backoff {

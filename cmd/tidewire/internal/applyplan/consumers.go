@@ -190,10 +190,12 @@ func (p *planner) changeConsumer(old *adminv1.Consumer, c Consumer) Step {
 		// Outside the catalog, a consumer is changed by joining it, and a join without any setting keeps the old ones.
 		endsExpiry := d.Key == "expire" && c.Expire == 0 && !c.Queue
 		switch {
-		case (addsFilters || endsExpiry) && !InCatalog(old):
+		case (addsFilters || endsExpiry || d.Key == "discard_failed") && !InCatalog(old):
 			p.refuse(step.Thing, "cannot change %s from %s to %s: that needs data format 21, "+
 				"which `tidewire cluster upgrade` begins, "+
 				"and a consumer that no NATS or Kafka client has created", d.Key, d.From, d.To)
+		case d.Key == "discard_failed": // only then, because a node of 0.3.0 refuses the path
+			step.Mask = append(step.Mask, d.Key)
 		case addsFilters:
 			step.Mask = append(step.Mask, "filters")
 		case d.Key == "filter":

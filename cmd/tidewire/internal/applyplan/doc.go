@@ -71,6 +71,7 @@ type Consumer struct {
 	MaxDeliveries uint64
 	Backoff       []time.Duration
 	DeadLetter    string
+	DiscardFailed bool
 	Expire        time.Duration
 	FromNext      bool // a new consumer skips the stored records; ignored if the consumer exists
 }

@@ -165,6 +165,7 @@ func (c *Consumer) fields() []field {
 		countField("max_deliveries", &c.MaxDeliveries, 0, math.MaxInt32),
 		backoff,
 		stringField("dead_letter", &c.DeadLetter, wire.ValidSubject),
+		choiceField("discard_failed", &c.DiscardFailed, true, "false", "true"),
 		durationField("expire", &c.Expire, longestWait),
 		choiceField("from", &c.FromNext, true, "first", "next"),
 	}

@@ -273,13 +273,14 @@ func (r *reader) consumers(name string, n *yaml.Node) (err error) {
 func (r *reader) consumer(name string, n *yaml.Node) error {
 	c := Consumer{Name: name}
 	r.settings(n, "consumer "+name, c.fields())
-	hasQueueSettings := c.AckWait > 0 || c.MaxDeliveries > 0 || len(c.Backoff) > 0 || c.DeadLetter != ""
+	hasQueueSettings := c.AckWait > 0 || c.MaxDeliveries > 0 || len(c.Backoff) > 0 || c.DeadLetter != "" ||
+		c.DiscardFailed
 	switch {
 	case len(c.Filters) == 0:
 		return errors.New("it has no filter: say which subjects it reads, such as `filter: orders.>`")
 	case !c.Queue && hasQueueSettings:
-		return errors.New("only a queue has ack_wait, max_deliveries, backoff and dead_letter: add `kind: queue`, " +
-			"or remove them")
+		return errors.New("only a queue has ack_wait, max_deliveries, backoff, dead_letter and discard_failed: " +
+			"add `kind: queue`, or remove them")
 	case c.DeadLetter != "" && overlap(c.Filters, c.DeadLetter):
 		return errors.New("its filter matches dead_letter, so its dead letters would come back to it: " +
 			"choose another subject")

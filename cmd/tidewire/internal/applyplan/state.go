@@ -209,6 +209,7 @@ func consumerOf(c *adminv1.Consumer) Consumer {
 		AckWait:       c.Queue.GetAckWait().AsDuration(),
 		MaxDeliveries: uint64(c.Queue.GetMaxDeliveries()),
 		DeadLetter:    c.Queue.GetDeadLetter(),
+		DiscardFailed: c.Queue.GetDiscardFailed(),
 		Expire:        c.Expire.AsDuration(),
 	}
 	for _, d := range c.Queue.GetBackoff() {

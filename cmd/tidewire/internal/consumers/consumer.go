@@ -32,7 +32,7 @@ func Command(a *cli.App) *cobra.Command {
 	}
 	c.AddCommand(consumerLsCommand(a), consumerShowCommand(a), consumerCreateCommand(a), consumerEditCommand(a),
 		consumerSeekCommand(a), consumerPauseCommand(a), consumerResumeCommand(a), consumerRejectCommand(a),
-		consumerRedriveCommand(a), consumerConfirmCommand(a), consumerRmCommand(a))
+		consumerFailedCommand(a), consumerRedriveCommand(a), consumerDiscardCommand(a), consumerConfirmCommand(a), consumerRmCommand(a))
 	return c
 }
 
@@ -47,8 +47,11 @@ type consumerJSON struct {
 	Delayed       uint64                  `json:"delayed,omitempty" doc:"a queue: records that are not due, or wait for such a record of their key; they are not in lag"`
 	NextDue       float64                 `json:"next_due_s,omitempty" doc:"a queue: seconds until the first of these is due"`
 	AckWait       float64                 `json:"ack_wait_s,omitempty" doc:"a queue: how long a worker may take for a record, in seconds"`
-	MaxDeliveries uint32                  `json:"max_deliveries,omitempty" doc:"a queue: after so many deliveries a record becomes a dead letter"`
+	MaxDeliveries uint32                  `json:"max_deliveries,omitempty" doc:"a queue: after so many deliveries a record becomes a failed job or a dead letter"`
 	DeadLetter    string                  `json:"dead_letter,omitempty" doc:"a queue: the subject of dead letters"`
+	DiscardFailed bool                    `json:"discard_failed,omitempty" doc:"a queue without dead_letter: it drops a job that fails for good"`
+	Failed        uint64                  `json:"failed,omitempty" doc:"a queue: the failed jobs that it keeps; they are not in lag"`
+	DeadLetters   *letterCountJSON        `json:"dead_letters,omitempty" doc:"a queue with dead_letter: their number; only in consumer show, and if you may read them"`
 	Expire        float64                 `json:"expire_s,omitempty" doc:"the cluster forgets the consumer after this time without members, in seconds"`
 	Paused        bool                    `json:"paused,omitempty" doc:"no member gets records"`
 	PausedUntil   time.Time               `json:"paused_until,omitzero" doc:"when the pause ends, if it ends by itself"`
@@ -59,7 +62,8 @@ type consumerJSON struct {
 	ImportNote string         `json:"import_note,omitempty" doc:"what an upgrade or a restore had to decide; consumer confirm clears it"`
 	SameName   []namesakeJSON `json:"same_name,omitempty" doc:"each consumer, if several have this name; the other fields sum them up"`
 
-	silent bool // no partition answers
+	silent      bool // no partition answers
+	keepsFailed bool
 }
 
 // namesakeJSON is one of several consumers with a name.
@@ -124,20 +128,22 @@ type lagJSON struct {
 }
 
 type consumerPartitionJSON struct {
-	Stream    string  `json:"stream" doc:"name of the stream"`
-	Partition uint32  `json:"partition" doc:"number of the partition, from 0"`
-	Position  uint64  `json:"position" doc:"the committed offset: all records below it are committed or acked"`
-	Above     uint64  `json:"finished_above,omitempty" doc:"a queue: acked records above the committed offset"`
-	InFlight  uint64  `json:"in_flight,omitempty" doc:"a queue: records that workers have"`
-	Waiting   uint64  `json:"waiting,omitempty" doc:"a queue: records that await redelivery, or for an earlier record with the same key"`
-	Delayed   uint64  `json:"delayed,omitempty" doc:"a queue: records that are not due, or wait for such a record of their key"`
-	Full      bool    `json:"full,omitempty" doc:"a queue: so many records wait that it takes no later ones"`
-	Lost      uint64  `json:"lost,omitempty" doc:"retention has deleted at most so many records before the consumer had processed them"`
-	Owner     string  `json:"owner,omitempty" doc:"the member that reads the partition"`
-	Stalled   float64 `json:"stalled_s,omitempty" doc:"the owner has had records for so many seconds and committed none of them: perhaps it hangs"`
-	First     uint64  `json:"first_offset" doc:"offset of the oldest record that the partition keeps"`
-	Next      uint64  `json:"next_offset" doc:"offset that the next record will get"`
-	Lag       lagJSON `json:"lag" doc:"the lag in this partition"`
+	Stream       string  `json:"stream" doc:"name of the stream"`
+	Partition    uint32  `json:"partition" doc:"number of the partition, from 0"`
+	Position     uint64  `json:"position" doc:"the committed offset: all records below it are committed or acked"`
+	Above        uint64  `json:"finished_above,omitempty" doc:"a queue: acked records above the committed offset"`
+	InFlight     uint64  `json:"in_flight,omitempty" doc:"a queue: records that workers have"`
+	Waiting      uint64  `json:"waiting,omitempty" doc:"a queue: records that await redelivery, or for an earlier record with the same key"`
+	Delayed      uint64  `json:"delayed,omitempty" doc:"a queue: records that are not due, or wait for such a record of their key"`
+	Full         bool    `json:"full,omitempty" doc:"a queue: so many records wait that it takes no later ones"`
+	Failed       uint64  `json:"failed,omitempty" doc:"a queue: the failed jobs that it keeps"`
+	FullOfFailed bool    `json:"full_of_failed,omitempty" doc:"a queue: it is full because of its failed jobs"`
+	Lost         uint64  `json:"lost,omitempty" doc:"retention has deleted at most so many records before the consumer had processed them"`
+	Owner        string  `json:"owner,omitempty" doc:"the member that reads the partition"`
+	Stalled      float64 `json:"stalled_s,omitempty" doc:"the owner has had records for so many seconds and committed none of them: perhaps it hangs"`
+	First        uint64  `json:"first_offset" doc:"offset of the oldest record that the partition keeps"`
+	Next         uint64  `json:"next_offset" doc:"offset that the next record will get"`
+	Lag          lagJSON `json:"lag" doc:"the lag in this partition"`
 
 	Oldest *unfinishedJSON `json:"oldest,omitempty" doc:"the oldest unprocessed record, if it has failed or has waited for 10 seconds"`
 }
@@ -204,11 +210,14 @@ func consumerOf(c *adminv1.Consumer, now time.Time) consumerJSON {
 		Expire:        c.GetExpire().AsDuration().Seconds(),
 		Unknown:       c.UnknownPartitions,
 		Lost:          c.Lost,
+		Failed:        c.Failed,
+		DiscardFailed: c.GetQueue().GetDiscardFailed(),
 		Delayed:       c.Delayed,
 	}
 	out.Paused = c.PausedUntil != nil
 	out.PausedUntil = pauseEnd(c.PausedUntil)
 	out.NoStream = diagnose.ReadsNoStream(c)
+	out.keepsFailed = c.GetQueue().GetCanKeepFailed() && !out.DiscardFailed
 	out.silent = diagnose.AllSilent(c)
 	out.ImportNote = c.ImportNote
 	for _, one := range c.SameName {
@@ -225,21 +234,23 @@ func consumerOf(c *adminv1.Consumer, now time.Time) consumerJSON {
 	}
 	for _, p := range c.PartitionStates {
 		out.Partitions = append(out.Partitions, consumerPartitionJSON{
-			Stream:    p.Stream,
-			Partition: p.Partition,
-			Position:  p.Position,
-			Above:     p.FinishedAbove,
-			InFlight:  p.InFlight,
-			Waiting:   p.Waiting,
-			Delayed:   p.Delayed,
-			Full:      p.Full,
-			Lost:      p.Lost,
-			Owner:     p.Owner,
-			Stalled:   p.Stalled.AsDuration().Seconds(),
-			First:     p.StartOffset,
-			Next:      p.HighWatermark,
-			Lag:       lagOf(p.Lag, now),
-			Oldest:    unfinishedOf(p.Oldest),
+			Stream:       p.Stream,
+			Partition:    p.Partition,
+			Position:     p.Position,
+			Above:        p.FinishedAbove,
+			InFlight:     p.InFlight,
+			Waiting:      p.Waiting,
+			Delayed:      p.Delayed,
+			Full:         p.Full,
+			Lost:         p.Lost,
+			Failed:       p.Failed,
+			FullOfFailed: p.FullOfFailed,
+			Owner:        p.Owner,
+			Stalled:      p.Stalled.AsDuration().Seconds(),
+			First:        p.StartOffset,
+			Next:         p.HighWatermark,
+			Lag:          lagOf(p.Lag, now),
+			Oldest:       unfinishedOf(p.Oldest),
 		})
 	}
 	return out

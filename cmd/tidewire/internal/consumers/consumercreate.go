@@ -67,7 +67,7 @@ settings. It never changes one: tidewire consumer edit does.`,
 			if err != nil {
 				return err
 			}
-			if request.Settings.MaxDeliveries > 0 && request.Settings.DeadLetter == "" {
+			if request.Settings.DiscardFailed && request.Settings.DeadLetter == "" {
 				fmt.Fprintln(a.Err, "warning:", impact.DropsJobs)
 			}
 			return v.Print(createdConsumer{

@@ -1,145 +1,219 @@
 package consumers
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/text/explain"
+	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/internal/text/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // redriveJSON is the result of consumer redrive, as --json prints it.
 type redriveJSON struct {
-	Published uint64            `json:"published" doc:"dead letters that were published again"`
-	Letters   []deadLettersJSON `json:"letters" doc:"the dead letters that there were before, by reason and subject"`
+	Published   uint64            `json:"published" doc:"failed jobs and dead letters that were redriven"`
+	Republished uint64            `json:"republished,omitempty" doc:"those of them that were published again, and so reach other consumers too"`
+	Letters     []deadLettersJSON `json:"letters" doc:"the failed jobs and dead letters that there were before, by reason and subject"`
+	Others      []string          `json:"other_consumers,omitempty" doc:"the other consumers that get the letters which are published again"`
 }
 
-type deadLettersJSON struct {
-	Reason  string `json:"reason" doc:"what the last worker said"`
-	Subject string `json:"subject" doc:"the subject of the records, under which they are published again"`
-	Count   uint64 `json:"count" doc:"number of dead letters"`
-}
+// publishStep is how many dead letters one request publishes, so that each request ends within the timeout.
+const publishStep = 200
 
-// redriveStep is how many dead letters one request publishes, so that each request ends within the timeout.
-const redriveStep = 200
+// jobStep is how many jobs one request lists, reopens or discards.
+const jobStep = 1000
+
+// redrive is a run of consumer redrive.
+type redrive struct {
+	app   *cli.App
+	cn    *cli.Connection
+	queue string
+	jobFlags
+	republish bool
+
+	out    redriveJSON
+	found  jobGroups
+	hidden uint32 // other consumers that the user may not see
+}
 
 func consumerRedriveCommand(a *cli.App) *cobra.Command {
 	var yes cli.Answer
-	var reason, subject string
-	var most uint64
 	var dryRun bool
 	var v *cli.View
-	var cn *cli.Connection
+	r := redrive{app: a}
 	c := &cobra.Command{
 		Use:   "redrive NAME",
-		Short: "Publish the dead letters of a queue again",
-		Long: `Publish the dead letters of a queue again, each under the subject that it had before. The
-command first shows how many there are and why, and asks.
+		Short: "Run the failed jobs and dead letters of a queue again",
+		Long: `Give failed jobs and the records of dead letters to their queue again. No other consumer gets
+them. The command first shows how many there are and why, and asks.
 
-Each letter is published once, also if several people do this, or if the command is stopped
-and started again. The queue NAME.redrive remembers them.`,
-		Example: "  tidewire consumer redrive workers --dry-run\n  tidewire consumer redrive workers --reason timeout --count 100",
-		Args:    cobra.ExactArgs(1),
+If the record of a dead letter is gone, only --republish can run it: that publishes the letter
+under its original subject, so every consumer of that subject gets it. The command names them.
+
+The queue NAME.redrive remembers which letters were redriven, so you can stop the command and
+start it again.`,
+		Example: "  tidewire consumer redrive workers --dry-run\n  tidewire consumer redrive workers --reason timeout --count 100\n" +
+			"  tidewire consumer redrive workers --key customer-42",
+		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			if subject != "" {
-				if err := wire.ValidFilter(subject); err != nil {
-					return cli.Usage(c, err)
-				}
-				a.WarnOfComma(subject, cli.UseWildcard)
-			}
-			if c.Flags().Changed("count") && most == 0 {
-				return cli.Usage(c, errors.New("--count 0 would publish nothing"))
-			}
-			failed := "the dead letters of " + args[0] + " were not published"
-			ask := func(r *adminv1.RedriveConsumerRequest) (got *adminv1.RedriveConsumerResponse, err error) {
-				r.Consumer = args[0]
-				r.Reason = reason
-				r.Subject = subject
-				err = cn.Consumers(c.Context(), failed,
-					func(ctx context.Context, s adminv1.ConsumerServiceClient) (err error) {
-						got, err = s.RedriveConsumer(ctx, r)
-						return err
-					})
-				return got, err
-			}
-			found, err := ask(&adminv1.RedriveConsumerRequest{ValidateOnly: true})
-			if err != nil {
+			r.queue = args[0]
+			if err := r.check(a, c); err != nil {
 				return err
 			}
-			out := redriveJSON{Letters: []deadLettersJSON{}}
-			all := uint64(0)
-			for _, l := range found.Letters {
-				out.Letters = append(out.Letters, deadLettersJSON{Reason: l.Reason, Subject: l.Subject, Count: l.Count})
-				all += l.Count
+			if err := r.preview(c.Context()); err != nil {
+				return err
 			}
-			wanted := all
-			if most > 0 {
-				wanted = min(wanted, most)
-			}
-			if dryRun || wanted == 0 {
-				return v.Print(out, func() {
-					if wanted == 0 {
-						fmt.Fprintln(a.Out, "there are no dead letters to publish again")
-						return
-					}
-					fmt.Fprintf(a.Out, "%s%s would be published again\n",
-						lettersText(out.Letters), prose.Plural(wanted, "dead letter"))
+			all := r.found.failed + r.found.letters
+			wanted := r.limit(all - r.spared())
+			switch {
+			case all == 0:
+				return v.Print(r.out, func() { fmt.Fprintln(a.Out, "there are no failed jobs or dead letters to redrive") })
+			case dryRun:
+				return v.Print(r.out, func() {
+					fmt.Fprintf(a.Out, "%s%s%s would be redriven\n", lettersText(r.out.Letters), r.warning(), r.found.plural(wanted))
 				})
+			case wanted == 0:
+				return r.errSpared()
 			}
-			fmt.Fprint(a.Err, lettersText(out.Letters))
-			question := fmt.Sprintf("Publish %s of %s again?", prose.Plural(wanted, "dead letter"), args[0])
-			if err := cn.ConfirmChange(c, "consumer", args[0], question, yes); err != nil {
+			fmt.Fprint(a.Err, lettersText(r.out.Letters), r.warning())
+			question := fmt.Sprintf("Redrive %s of %s?", r.found.plural(wanted), r.queue)
+			if err := r.cn.ConfirmChange(c, "consumer", r.queue, question, yes); err != nil {
 				return err
 			}
-			for out.Published < wanted {
-				got, err := ask(&adminv1.RedriveConsumerRequest{Count: uint32(min(wanted-out.Published, redriveStep))})
-				if err != nil && out.Published > 0 {
-					fmt.Fprintf(a.Err, "%s published again before this error; the others are still there\n",
-						prose.Numbered(out.Published, "dead letter was", "dead letters were"))
-				}
-				if err != nil {
-					return err
-				}
-				if got.Published == 0 { // somebody else has published the others, or retention has deleted them
-					break
-				}
-				out.Published += uint64(got.Published)
+			if err := r.run(c.Context(), wanted); err != nil {
+				return err
 			}
-			return v.Print(out, func() {
-				fmt.Fprintf(a.Out, "%s published again\n",
-					prose.Numbered(out.Published, "dead letter was", "dead letters were"))
-			})
+			err := v.Print(r.out, func() { fmt.Fprintln(a.Out, r.found.done(r.out.Published, "redriven")) })
+			reachedCount := r.most > 0 && r.out.Published == r.most
+			if err != nil || r.spared() == 0 || reachedCount {
+				return err
+			}
+			return r.errSpared()
 		},
 	}
-	cn = a.Connection(c)
-	f := c.Flags()
-	f.StringVar(&reason, "reason", "", "only dead letters whose reason contains `TEXT`")
-	f.StringVar(&subject, "subject", "", "only dead letters whose subject was one that `FILTER` matches")
-	f.Uint64Var(&most, "count", 0, "publish at most `N`, the oldest of each partition first (default all)")
-	f.BoolVar(&dryRun, "dry-run", false, "only say what there is")
+	r.cn = a.Connection(c)
+	r.add(c, "redrive at most `N`, the oldest of each partition first (default all)")
+	c.Flags().BoolVar(&r.republish, "republish", false, "publish the dead letters whose records are gone; other consumers get them too")
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "only say what there is")
 	yes.FlagFor(c, "consumer")
-	completeConsumers(cn, c)
+	completeConsumers(r.cn, c)
 	v = a.View(c, redriveJSON{})
 	return c
 }
 
-// lettersText lists the dead letters by subject and reason, the largest group first.
-func lettersText(all []deadLettersJSON) string {
-	var s strings.Builder
-	for i, l := range all {
-		if i == cli.MostParts {
-			fmt.Fprintf(&s, "  and %s more\n", prose.Plural(len(all)-cli.MostParts, "reason"))
+func (r *redrive) failure() string { return "the jobs of " + r.queue + " were not redriven" }
+
+// ask completes a request, and sends it.
+func (r *redrive) ask(ctx context.Context, request *adminv1.RedriveConsumerRequest) (got *adminv1.RedriveConsumerResponse, err error) {
+	request.Consumer = r.queue
+	request.Reason = r.reason
+	request.Subject = r.subject
+	request.Key = []byte(r.key)
+	request.Stream = r.stream
+	request.Partition = r.partition
+	request.Offset = r.offset
+	request.Republish = r.republish
+	err = r.cn.Consumers(ctx, r.failure(), func(ctx context.Context, s adminv1.ConsumerServiceClient) (err error) {
+		got, err = s.RedriveConsumer(ctx, request)
+		return err
+	})
+	return got, err
+}
+
+// preview finds out what there is.
+func (r *redrive) preview(ctx context.Context) error {
+	for token := ""; ; {
+		got, err := r.ask(ctx, &adminv1.RedriveConsumerRequest{ValidateOnly: true, PageToken: token})
+		if err != nil {
+			return err
+		}
+		if !got.Reopens {
+			if r.selectsRecords() {
+				return &problem.Error{ID: explain.ConsumerRequest, What: r.failure(),
+					Err: errors.New("the node is too old for --key, --stream, --partition and --offset: upgrade it")}
+			}
+			r.republish = true
+			for _, l := range got.Letters {
+				l.OnlyLetter = true
+			}
+		}
+		r.found.add(got.Letters)
+		r.out.Others = append(r.out.Others, got.OtherConsumers...)
+		r.hidden = max(r.hidden, got.HiddenConsumers)
+		token = got.NextPageToken
+		if token == "" {
 			break
 		}
-		fmt.Fprintf(&s, "  %s with subject %s: %s\n",
-			prose.Plural(l.Count, "dead letter"), l.Subject, cmp.Or(l.Reason, "no reason given"))
 	}
-	return s.String()
+	r.out.Letters = r.found.sorted()
+	r.out.Others = slices.Compact(slices.Sorted(slices.Values(r.out.Others)))
+	return nil
+}
+
+// run redrives up to wanted jobs.
+func (r *redrive) run(ctx context.Context, wanted uint64) (err error) {
+	most := uint32(jobStep)
+	if r.republish {
+		most = publishStep
+	}
+	r.out.Published, err = inSteps(wanted, most, func(count uint32, token string) (uint32, string, error) {
+		got, err := r.ask(ctx, &adminv1.RedriveConsumerRequest{Count: count, PageToken: token})
+		r.out.Republished += uint64(got.GetRepublished())
+		return got.GetPublished(), got.GetNextPageToken(), err
+	})
+	if err != nil && r.out.Published > 0 {
+		fmt.Fprintf(r.app.Err, "%s before this error; the others are still there\n", r.found.done(r.out.Published, "redriven"))
+	}
+	return err
+}
+
+// spared returns the number of dead letters that the redrive leaves, because it would have to publish them.
+func (r *redrive) spared() uint64 {
+	if r.republish {
+		return 0
+	}
+	return r.found.orphans
+}
+
+// others says who gets the letters that are published again.
+func (r *redrive) others() string {
+	var parts []string
+	if len(r.out.Others) > 0 {
+		parts = append(parts, prose.SomeNames(r.out.Others))
+	}
+	if r.hidden > 0 {
+		parts = append(parts, prose.Plural(r.hidden, "consumer")+" that you may not see")
+	}
+	if len(parts) == 0 {
+		return "every subscriber of their subjects gets them too"
+	}
+	return "besides all subscribers of their subjects, these consumers get them too: " + strings.Join(parts, ", and ")
+}
+
+// warning returns a line about the letters that have to be published again, or "".
+func (r *redrive) warning() string {
+	switch n := prose.Plural(r.found.orphans, "dead letter"); {
+	case r.found.orphans == 0:
+		return ""
+	case r.republish:
+		return fmt.Sprintf("warning: the redrive publishes %s again; %s\n", n, r.others())
+	default:
+		return fmt.Sprintf("only --republish redrives %s without a record; %s\n", n, r.others())
+	}
+}
+
+func (r *redrive) errSpared() error {
+	return &problem.Error{
+		ID:   explain.ConsumerRequest,
+		What: prose.Numbered(r.spared(), "dead letter was", "dead letters were") + " not redriven",
+		Err:  errors.New("the queue does not have their records any more, so they have to be published again; " + r.others()),
+		Todo: "To publish them, add --republish. To give them up, use `tidewire consumer discard`.",
+	}
 }

@@ -21,7 +21,8 @@ type rejectJSON struct {
 	Offset     uint64 `json:"offset" doc:"offset of the record"`
 	Subject    string `json:"subject" doc:"subject of the record"`
 	Deliveries uint32 `json:"deliveries" doc:"how many deliveries of the record have failed"`
-	DeadLetter string `json:"dead_letter,omitempty" doc:"the subject of the dead letter; absent if the queue has none, and drops the record"`
+	DeadLetter string `json:"dead_letter,omitempty" doc:"the subject of the dead letter; absent if the queue has none"`
+	Kept       bool   `json:"kept,omitempty" doc:"the queue keeps the record as a failed job"`
 }
 
 func consumerRejectCommand(a *cli.App) *cobra.Command {
@@ -33,12 +34,12 @@ func consumerRejectCommand(a *cli.App) *cobra.Command {
 	request := &adminv1.RejectRecordRequest{ValidateOnly: true}
 	c := &cobra.Command{
 		Use:   "reject NAME OFFSET",
-		Short: "Dead-letter one record of a queue",
-		Long: `Dead-letter one unacked record of a queue, as if a worker had rejected it. The next
-record of its key then follows. The command first shows the record's subject, and asks.
+		Short: "Reject one record of a queue, so that it is not delivered again",
+		Long: `Make one unacked record of a queue a failed job or a dead letter, as if a worker had rejected it.
+The next record of its key then follows. The command first shows the record's subject, and asks.
 
-A queue without a subject for dead letters drops the record. A worker that has the record is
-not stopped. The committed offset in consumer show is that of the oldest unacked record.`,
+A worker that has the record is not stopped. The committed offset in consumer show is that of
+the oldest unacked record.`,
 		Example: "  tidewire consumer reject workers 4711 --reason 'no such customer'\n  tidewire consumer reject workers 4711 --stream jobs --partition 2",
 		Args:    cobra.ExactArgs(2),
 		RunE: func(c *cobra.Command, args []string) (err error) {
@@ -65,6 +66,7 @@ not stopped. The committed offset in consumer show is that of the oldest unacked
 							Subject:    got.GetSubject(),
 							Deliveries: got.GetDeliveries(),
 							DeadLetter: got.GetDeadLetter(),
+							Kept:       got.GetKept(),
 						}
 						return err
 					})
@@ -93,7 +95,7 @@ not stopped. The committed offset in consumer show is that of the oldest unacked
 	f.StringVar(&request.Stream, "stream", "", "the record is in the stream `NAME`; needed if the queue reads several")
 	f.Uint64Var(&partition, "partition", 0, "the record is in partition `N`; needed if there are several")
 	f.StringVar(&request.Reason,
-		"reason", "", "the reason in the dead letter, as `TEXT` (default \"rejected by an operator\")")
+		"reason", "", "the reason of the failed job or dead letter, as `TEXT` (default \"rejected by an operator\")")
 	f.BoolVar(&dryRun, "dry-run", false, "only say what would happen to the record")
 	yes.FlagFor(c, "consumer")
 	completeConsumers(cn, c)
@@ -104,8 +106,11 @@ not stopped. The committed offset in consumer show is that of the oldest unacked
 // preview says what would happen to the record.
 func (r *rejectJSON) preview() string {
 	record := fmt.Sprintf("the record at offset %d of %s/%d, with subject %s,", r.Offset, r.Stream, r.Partition, r.Subject)
+	if r.Kept {
+		return record + " would become a failed job"
+	}
 	if r.DeadLetter == "" {
-		return record + " would be dropped: the queue has no subject for dead letters"
+		return record + " would be dropped: the queue keeps neither failed jobs nor dead letters"
 	}
 	return record + " would become a dead letter with subject " + r.DeadLetter
 }

@@ -1,7 +1,6 @@
 package consumers
 
 import (
-	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -41,6 +40,9 @@ A NATS consumer has the name STREAM.NAME.`,
 					"note: the settings are those of the first partition, and others differ; `tidewire export` shows each consumer with this name")
 			}
 			out := consumerOf(one, time.Now())
+			if out.DeadLetter != "" {
+				out.DeadLetters = countLetters(c.Context(), cn, args[0])
+			}
 			return v.Print(out, func() { showConsumer(a, &out) })
 		},
 	}
@@ -70,8 +72,8 @@ func showConsumer(a *cli.App, one *consumerJSON) {
 		if one.MaxDeliveries > 0 {
 			most = prose.Count(one.MaxDeliveries)
 		}
-		rows = append(rows, []string{"max deliveries", most},
-			[]string{"dead letters", cmp.Or(one.DeadLetter, "are dropped")})
+		rows = append(rows, []string{"max deliveries", most})
+		rows = append(rows, failedRows(one)...)
 	}
 	if one.Paused {
 		rows = append(rows, []string{"paused", untilText(one.PausedUntil)})
@@ -108,7 +110,10 @@ func showConsumer(a *cli.App, one *consumerJSON) {
 		if p.Oldest != nil && p.Oldest.Failures > 0 {
 			rows = append(rows, []string{"fails", fmt.Sprintf("%s/%d: %s", p.Stream, p.Partition, p.Oldest.text)})
 		}
-		if p.Full {
+		if p.FullOfFailed {
+			rows = append(rows, []string{"full", fmt.Sprintf(
+				"%s/%d delivers no later records until failed jobs are redriven or discarded", p.Stream, p.Partition)})
+		} else if p.Full {
 			rows = append(rows, []string{"full",
 				fmt.Sprintf("%s/%d delivers no later records until the one at offset %d or others are acked (%s)",
 					p.Stream, p.Partition, p.Position, diagnose.QueueLimits())})
@@ -139,4 +144,29 @@ func showConsumer(a *cli.App, one *consumerJSON) {
 	}
 	fmt.Fprintln(a.Out)
 	a.Headed(table)
+}
+
+// failedRows says what a queue does with the jobs that fail for good, and how many there are.
+func failedRows(one *consumerJSON) (rows [][]string) {
+	list := "; see tidewire consumer failed " + prose.QuoteArg(one.Name)
+	switch {
+	case one.Failed > 0:
+		rows = append(rows, []string{"failed jobs", prose.Count(one.Failed) + list})
+	case one.DeadLetter != "":
+	case one.keepsFailed:
+		rows = append(rows, []string{"failed jobs", "none"})
+	default:
+		rows = append(rows, []string{"failed jobs", "are dropped"})
+	}
+	if one.DeadLetter == "" {
+		return rows
+	}
+	letters := one.DeadLetter
+	if count := one.DeadLetters; count != nil && count.Letters > 0 {
+		letters = prose.Count(count.Letters) + " in " + letters + list
+		if count.AtLeast {
+			letters = "at least " + letters
+		}
+	}
+	return append(rows, []string{"dead letters", letters})
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -24,6 +25,7 @@ const none = "none"
 type setting struct {
 	flag, usage string
 	ofQueue     bool                                                    // only a queue has the setting
+	isSwitch    bool                                                    // the flag needs no value
 	parse       func(text string, into *adminv1.ConsumerSettings) error // not called for none, which leaves the zero value
 	text        func(*adminv1.ConsumerSettings) string                  // formats the value that is in effect
 }
@@ -47,7 +49,7 @@ var settings = []setting{
 	{
 		flag:    "max-deliveries",
 		ofQueue: true,
-		usage:   "a queue dead-letters a job after `N` failed deliveries; default none",
+		usage:   "a queue gives a job up after `N` failed deliveries; default none",
 		parse: func(text string, into *adminv1.ConsumerSettings) error {
 			n, err := units.ParseCount(text)
 			if n > math.MaxUint32 {
@@ -92,7 +94,7 @@ var settings = []setting{
 	{
 		flag:    "dead-letter",
 		ofQueue: true,
-		usage:   "a queue publishes its dead letters to this `SUBJECT`; default none, which drops them",
+		usage:   "a queue publishes its dead letters to this `SUBJECT`; default none, which keeps failed jobs",
 		parse: func(text string, into *adminv1.ConsumerSettings) error {
 			into.DeadLetter = text
 			return wire.ValidSubject(text)
@@ -103,6 +105,17 @@ var settings = []setting{
 			}
 			return s.DeadLetter
 		},
+	},
+	{
+		flag:     "discard-failed",
+		ofQueue:  true,
+		isSwitch: true,
+		usage:    "a queue without --dead-letter drops a job that fails for good, instead of keeping it",
+		parse: func(text string, into *adminv1.ConsumerSettings) (err error) {
+			into.DiscardFailed, err = strconv.ParseBool(text)
+			return err
+		},
+		text: func(s *adminv1.ConsumerSettings) string { return strconv.FormatBool(s.DiscardFailed) },
 	},
 	{
 		flag:  "expire",
@@ -117,7 +130,11 @@ var settings = []setting{
 
 func addSettingFlags(c *cobra.Command) {
 	for _, s := range settings {
-		c.Flags().String(s.flag, "", s.usage)
+		if s.isSwitch {
+			c.Flags().Bool(s.flag, false, s.usage)
+		} else {
+			c.Flags().String(s.flag, "", s.usage)
+		}
 	}
 }
 
@@ -153,6 +170,7 @@ func settingsOf(c *adminv1.Consumer) *adminv1.ConsumerSettings {
 		MaxDeliveries: q.GetMaxDeliveries(),
 		Backoff:       q.GetBackoff(),
 		DeadLetter:    q.GetDeadLetter(),
+		DiscardFailed: q.GetDiscardFailed(),
 	}
 }
 

@@ -3,6 +3,7 @@ package mcp
 import (
 	"context"
 	"slices"
+	"strconv"
 
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
@@ -146,10 +147,21 @@ func readingTools() []*tool {
 		{
 			name: "consumers",
 			doc: "List the consumers (groups and queues) with their lag, or show one with its progress in each partition. " +
-				"Runs `tidewire consumer ls` or `show`.",
-			params: []param{{name: "name", doc: "Show this consumer."}, skipParam("consumers or partitions")},
+				"Runs `tidewire consumer ls`, `show` or `failed`.",
+			params: []param{
+				{name: "name", doc: "Show this consumer."},
+				{name: "failed", kind: aSwitch, doc: "List instead its first 100 failed jobs and dead letters, with key, reason and state."},
+				{name: "key", doc: "With failed: only the jobs with this key, also those that are redriven."},
+				skipParam("consumers, partitions or jobs"),
+			},
 			run: queryTool(func(in arguments) (query, error) {
-				if in.has("name") {
+				switch {
+				case in.has("failed") && !in.has("name"), in.has("key") && !in.has("failed"):
+					return query{}, badArguments("failed needs a name, and key needs failed")
+				case in.has("failed"):
+					flags := append(in.flags("key"), flag("all", strconv.FormatBool(in.has("key"))))
+					return query{command: "consumer failed", operands: in["name"], flags: flags, paged: "result.jobs"}, nil
+				case in.has("name"):
 					return query{command: "consumer show", operands: in["name"], paged: "result.partitions"}, nil
 				}
 				return query{command: "consumer ls", paged: "result"}, nil

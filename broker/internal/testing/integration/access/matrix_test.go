@@ -362,6 +362,12 @@ var grpcMatrix = map[string][]call{
 	"tidewire.admin.v1.ConsumerService/RedriveConsumer": consumerCalls(func(name string) proto.Message {
 		return &adminv1.RedriveConsumerRequest{Consumer: name, ValidateOnly: true}
 	}),
+	"tidewire.admin.v1.QueueService/ListFailedJobs": consumerCalls(func(name string) proto.Message {
+		return &adminv1.ListFailedJobsRequest{Consumer: name}
+	}),
+	"tidewire.admin.v1.QueueService/DiscardFailedJobs": consumerCalls(func(name string) proto.Message {
+		return &adminv1.DiscardFailedJobsRequest{Consumer: name, ValidateOnly: true}
+	}),
 	"tidewire.admin.v1.QueueService/RejectRecord": consumerCalls(func(name string) proto.Message {
 		return &adminv1.RejectRecordRequest{Consumer: name, ValidateOnly: true}
 	}),

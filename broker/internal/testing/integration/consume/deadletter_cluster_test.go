@@ -133,7 +133,7 @@ func TestRedrive(t *testing.T) {
 	}
 	check := ask
 	check.Check = true
-	if got := redrive("only a look", check, 0, ""); fmt.Sprint(got.Letters) != "[{even number jobs.new 3} {odd number jobs.new 3}]" {
+	if got := redrive("only a look", check, 0, ""); fmt.Sprint(got.Letters) != "[{even number jobs.new false false 3} {odd number jobs.new false false 3}]" {
 		t.Errorf("the letters are %+v", got.Letters)
 	}
 	some := ask

@@ -6,8 +6,10 @@ import { Command } from '../parts/command.jsx'
 import { kindOf, lagColumns } from '../parts/consumertable.jsx'
 import { DeadLetters } from '../parts/deadletters.jsx'
 import { useMarks } from '../parts/events.jsx'
+import { FailedJobs } from '../parts/failedjobs.jsx'
 import { Findings, useTroubles } from '../parts/findings.jsx'
 import { Badge, Facts, Loaded, Page, Section } from '../parts/page.jsx'
+import { Redrive } from '../parts/redrive.jsx'
 import { Seek } from '../parts/seek.jsx'
 import { Table, numbers } from '../parts/table.jsx'
 import { usePoll } from '../poll.js'
@@ -60,7 +62,8 @@ export function Consumer({ params: { name = '' }, pulses }) {
                   c.lag?.oldest && ['Oldest', age(c.lag.oldest)],
                   c.nextDue && ['Delayed', `${count(c.delayed)}, the next due in ${span(Math.max(until(c.nextDue), 0))}`],
                   c.lost > 0 && ['Lost to retention', atMost(true, count(c.lost))],
-                  c.full && ['Full', 'so many records wait that the queue gives out no later ones'],
+                  c.failed > 0 && ['Failed jobs', count(c.failed)],
+                  c.full && ['Full', c.partitionStates.some((p) => p.fullOfFailed) ? 'so many jobs have failed that the queue gives out no later ones' : 'so many records wait that the queue gives out no later ones'],
                   forecasts.length > 0 && ['Caught up', foretold(latest(forecasts.map((f) => f.caughtUpTime)))],
                   forecasts.length > 0 && ['Loses records', foretold(forecasts.map((f) => f.losesTime).sort()[0])],
                   c.queue?.ackWait && ['Time for a record', exactSpan(c.queue.ackWait)],
@@ -75,7 +78,9 @@ export function Consumer({ params: { name = '' }, pulses }) {
               <Table label="Partitions" columns={c.queue ? queueColumns : positionColumns} rows={c.partitionStates} id={(p) => `${p.streamId}/${p.partition}`} empty={c.unknownPartitions > 0 ? 'No partition answers.' : 'The consumer reads no stream.'} />
               <Command verb="consumer show" args={[name]} />
             </Section>
+            {c.queue?.canKeepFailed && c.streams.length > 0 && <FailedJobs key={name} queue={name} />}
             {c.queue?.deadLetter && <DeadLetters key={c.queue.deadLetter} queue={name} subject={c.queue.deadLetter} />}
+            {(c.queue?.deadLetter || c.queue?.canKeepFailed) && <Section title="Redrive"><Redrive key={name} queue={name} /></Section>}
             {c.streams.length > 0 && <Section title="Seek"><Seek consumer={c} onMoved={got.refresh} /></Section>}
           </>
         )}

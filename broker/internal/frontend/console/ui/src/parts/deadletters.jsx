@@ -8,7 +8,6 @@ import { Command } from './command.jsx'
 import { Hits, useHits } from './hits.jsx'
 import { Loaded, Section } from './page.jsx'
 import { Preview, RecordDialog } from './record.jsx'
-import { Redrive } from './redrive.jsx'
 
 // said returns one of the headers that a queue gives a dead letter.
 const said = ({ record }, name) => new TextDecoder().decode(fromBase64(record.headers.findLast((h) => h.name === `Tidewire-${name}`)?.value ?? ''))
@@ -34,19 +33,16 @@ export function DeadLetters({ queue, subject }) {
     { title: 'Value', class: 'grow', cell: (hit) => <Preview {...hit} value={hit.record.value} above={reason(hit)} /> },
   ]
   return (
-    <>
-      <Section title="Dead letters">
-        <Loaded from={found}>
-          {() => (
-            <Hits found={found} label="Dead letters" noun="dead letter" order="the newest first" columns={columns}>
-              <button onClick={found.refresh}>Look again</button>
-            </Hits>
-          )}
-        </Loaded>
-        <Command line={lettersCommand(server, queue, subject)} />
-        {open && <RecordDialog record={open} onClose={() => setOpen()} />}
-      </Section>
-      <Section title="Redrive"><Redrive queue={queue} /></Section>
-    </>
+    <Section title="Dead letters">
+      <Loaded from={found}>
+        {() => (
+          <Hits found={found} label="Dead letters" noun="dead letter" order="the newest first" columns={columns}>
+            <button onClick={found.refresh}>Look again</button>
+          </Hits>
+        )}
+      </Loaded>
+      <Command line={lettersCommand(server, queue, subject)} />
+      {open && <RecordDialog record={open} onClose={() => setOpen()} />}
+    </Section>
   )
 }
