@@ -6,12 +6,14 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"slices"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/consumers"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/internal/record/offsets"
 )
 
@@ -135,22 +137,29 @@ func (p *Partition) reopen(ctx context.Context, r *reopenRequest) (found []bool,
 	if err := p.part.Stream().RefusesConsumers(); err != nil {
 		return nil, err
 	}
-	return found, p.reopenRecords(r.Consumer, records)
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	for pauses := (backoff.Pauses{First: time.Millisecond, Limit: peer.StatusTime / 8}); ; {
+		reopened, err := p.reopenRecords(r.Consumer, records)
+		if reopened || err != nil {
+			return found, err
+		}
+		if !pauses.Sleep(ctx) {
+			return nil, ErrUndecided("queue %q is still storing a dead letter, or has just been removed: repeat the redrive",
+				r.Consumer)
+		}
+	}
 }
 
-// reopenRecords reopens single records of a queue. It refuses while the queue has published the letter of one of them,
-// and has not marked the record as done: that would undo the redrive.
-func (p *Partition) reopenRecords(name string, records []consumers.Range) error {
+// reopenRecords reopens single records of a queue. It does nothing while the queue has published the letter of one of
+// them, and has not marked the record as done: that would undo the redrive.
+func (p *Partition) reopenRecords(name string, records []consumers.Range) (reopened bool, err error) {
 	defer p.Claim(name)()
-	if err := p.Command(func(*consumers.Commands) {}); err != nil { // apply the marks that are under way
-		return err
-	}
-	refused := ErrUndecided("queue %q is still storing a dead letter, or has just been removed: repeat the redrive", name)
-	err := p.editJobs(name, func(c *consumers.Consumer, out *consumers.Commands) {
-		if !slices.ContainsFunc(records, func(r consumers.Range) bool { return c.Rejected(r.Start) }) {
-			refused = nil
+	err = p.editJobs(name, func(c *consumers.Consumer, out *consumers.Commands) {
+		reopened = !slices.ContainsFunc(records, func(r consumers.Range) bool { return c.Rejected(r.Start) })
+		if reopened {
 			out.Reopen(c.ID, records)
 		}
 	})
-	return cmp.Or(err, refused)
+	return reopened, err
 }

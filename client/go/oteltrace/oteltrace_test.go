@@ -155,7 +155,7 @@ func TestTraces(t *testing.T) {
 		defer conn.Close()
 		_, err = adminv1.NewConsumerServiceClient(conn).RedriveConsumer(plain, &adminv1.RedriveConsumerRequest{Consumer: "workers"})
 		check(t, err)
-		if job = first(t, jobs.All(plain)); job.Offset != 1 {
+		if job = first(t, jobs.All(plain)); job.Offset != 0 {
 			t.Errorf("after the redrive comes offset %d", job.Offset)
 		}
 		continues(t, "the job after the redrive", publisher, job.Record)

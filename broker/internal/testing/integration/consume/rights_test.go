@@ -263,7 +263,7 @@ func TestRedriveMovesNoQueueOfOthers(t *testing.T) {
 	}
 	api := adminv1.NewConsumerServiceClient(s.grpc("guest"))
 	for _, want := range []uint32{1, 0} {
-		if got, err := api.RedriveConsumer(Short(t), &adminv1.RedriveConsumerRequest{Consumer: "workers"}); err != nil || got.Published != want {
+		if got, err := api.RedriveConsumer(Short(t), &adminv1.RedriveConsumerRequest{Consumer: "workers", Republish: true}); err != nil || got.Published != want {
 			t.Fatalf("got %v and %v, want %d letters", got, err, want)
 		}
 		if other := consume.Of(ReplicaOn(t, s.node, s.dead)).States("workers.redrive"); want == 1 && other[0].Floor != 0 {
