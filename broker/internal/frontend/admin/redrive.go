@@ -127,10 +127,12 @@ func (s *Server) DiscardFailedJobs(
 // changeJobs carries out c, and records the event. If it fails after it has changed some jobs, it returns nil: the next
 // call says what is wrong.
 func (s *Server) changeJobs(ctx context.Context, c *jobChange) error {
-	if c.selection.InStream == "" || c.selection.InPartition == nil { // otherwise the other partitions do not matter
-		if err := s.requireAllAnswer(ctx, c.consumerSet); err != nil && s.consumers.KeepsFailedJobs() {
-			return err
-		}
+	selected := *c.consumerSet // the other partitions do not matter
+	selected.silent = slices.DeleteFunc(slices.Clone(selected.silent), func(p api.SilentPartition) bool {
+		return !c.selection.Reaches(p.Stream.Name, p.Partition)
+	})
+	if err := s.requireAllAnswer(ctx, &selected); err != nil && s.consumers.KeepsFailedJobs() {
+		return err
 	}
 	next, err := s.changeFrom(ctx, c)
 	if next != nil {
