@@ -3,6 +3,8 @@
 package sim
 
 import (
+	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -55,6 +57,12 @@ func (m *receiver) receive(rec client.Record) (confirmed func()) {
 			m.fail("early", "%s has a confirmation of %s %v, which no replica has applied", m.consumer, rec.Stream, at)
 		}
 	}
+}
+
+// flush reports whether the cluster has confirmed all answers of a worker.
+func (w *world) flush(ctx context.Context, q *client.Queue) bool {
+	err := q.Flush(ctx)
+	return !errors.Is(err, client.ErrNotHeld) && ctx.Err() == nil && w.ok(err, "flush the answers")
 }
 
 // applied reports whether a replica has the record as processed. A replica applies only what a majority has synced.

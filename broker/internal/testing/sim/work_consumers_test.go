@@ -88,10 +88,8 @@ func (r *trial) queueWork() {
 					forwarded = r.ok(d.Forward(r.ctx, client.Message{Subject: "results", Value: d.Value}), "forward")
 				}
 				slow.Stop()
-				if forwarded && rand.N(5) == 0 {
-					if err := q.Flush(r.ctx); !errors.Is(err, client.ErrNotHeld) && r.ok(err, "flush the acks") {
-						confirmed()
-					}
+				if forwarded && rand.N(5) == 0 && r.flush(r.ctx, q) {
+					confirmed()
 				}
 			}
 		}()

@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,6 +29,7 @@ var workloads = map[string]func(*trial){
 	"queue":     (*trial).queueWork,
 	"forward":   (*trial).forwardWork,
 	"import":    (*trial).importWork,
+	"failed":    (*trial).failedWork,
 	"model":     (*trial).modelWork,
 	"readonly":  (*trial).readOnlyWork,
 	"kv":        (*trial).kvWork,
@@ -39,7 +41,7 @@ var workloads = map[string]func(*trial){
 }
 
 // needsNewestFormat reports whether a workload cannot run while cluster.max-format holds the data format back.
-func needsNewestFormat(workload string) bool { return workload == "import" }
+func needsNewestFormat(workload string) bool { return workload == "import" || workload == "failed" }
 
 // someWorkloads chooses the workloads of a seed.
 func (r *trial) someWorkloads() []string {
@@ -53,6 +55,10 @@ func (r *trial) someWorkloads() []string {
 type place struct {
 	partition uint32
 	offset    uint64
+}
+
+func (p place) compare(other place) int {
+	return cmp.Or(cmp.Compare(p.partition, other.partition), cmp.Compare(p.offset, other.offset))
 }
 
 // ledger has the places of records, by their ids.

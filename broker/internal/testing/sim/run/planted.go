@@ -31,6 +31,8 @@ var planted = []struct {
 	{"release-pins-early", regexp.MustCompile(`\[repeated\].*`), "-mode safety -work forward"},
 	{"release-no-pins", regexp.MustCompile(`\[pins\].*`), "-mode safety -work forward"},
 	{"repeat-imported-lines", regexp.MustCompile(`\[repeated\].*`), "-mode safety -work import"},
+	{"drop-failed-jobs", regexp.MustCompile(`\[dropped\].*`), "-mode safety -work failed"},
+	{"finish-failed-jobs", regexp.MustCompile(`\[repeated\].*`), "-mode safety -work failed"},
 }
 
 // plantedEdits put all faults into one build. The environment variable PLANTED turns one on.
@@ -60,6 +62,11 @@ var plantedEdits = []edit{
 	{file: "raft/partition_sources.go", old: "r.verdict = verdict\n", new: "r.verdict = plantedVerdict(r.ref, verdict)\n"},
 	{file: "raft/partition_inputs.go", old: "Release(key, noted.Progress,", new: "Release(key, plantedProgress(noted.Progress),"},
 	{file: "raft/planted_sources.go", new: wrongSources},
+	atStart("broker/internal/consume/failedjobs.go", "(p *Partition) keepsFailedLocked(c *consumers.Consumer) bool",
+		`if consumers.Planted == "drop-failed-jobs" { return false }`),
+	// The outputs learn that failed jobs have ended, and forget their results.
+	{file: "internal/consumers/planted.go", new: "package consumers\nimport \"os\"\nvar Planted = os.Getenv(\"PLANTED\")\n"},
+	{file: "internal/consumers/ended.go", old: "kept := c.jobs.kept", new: `kept := c.jobs.kept; if Planted == "finish-failed-jobs" { kept = nil }`},
 }
 
 const confirmEarly = `package consume
