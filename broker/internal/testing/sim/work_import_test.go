@@ -40,7 +40,11 @@ func (r *trial) importWork() {
 	r.awaitNewestFormat()
 	r.create(&adminv1.Stream{Name: "imported", Partitions: importPartitions, IdWindow: durationpb.New(noIDWindow)})
 	im := &importing{trial: r, acked: ledger{}, stored: map[uint64]bool{}}
-	for range 2 {
+	importers := 2
+	if r.careful {
+		importers = 1 // `why` warns of many duplicates
+	}
+	for range importers {
 		r.keepRunning(r.load, func(ctx context.Context, c *client.Client) {
 			for next := im.resume(ctx, c); r.pause(400*time.Millisecond) && !r.sometimes(20); {
 				next = im.step(ctx, c, next)
