@@ -132,6 +132,9 @@ type answerer func(ctx context.Context, request []byte) ([]byte, error)
 
 // Handle registers f to answer a question. The parts of a node call it before the node listens.
 func Handle[Request, Reply any](ps *Peers, q Question, f func(context.Context, Request) (Reply, error)) {
+	if ps.answerers[q] != nil {
+		panic(fmt.Sprintf("peer: two questions have the number %d", q))
+	}
 	ps.answerers[q] = func(ctx context.Context, b []byte) ([]byte, error) {
 		var request Request
 		if raw, ok := any(&request).(*Raw); ok {
