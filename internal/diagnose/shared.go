@@ -32,7 +32,7 @@ func (s *Snapshot) examineShared(found *Findings) {
 			catalog.NewestFormat).
 			because("It begins the format by itself when that is possible. For now, %s.", s.FormatWaits).
 			because("Until then, stopped consumers take memory in each partition, without a limit.").
-			because("A rerun of `pub --id` stores lines twice after the id window.").
+			because("`Forward` and a rerun of `pub --id` store records twice after the id window.").
 			because("A queue without a dead-letter subject drops failed jobs, and a redrive reaches all consumers.").
 			do("See the versions of the nodes, and whether a rollback is possible:", "cluster", "status")
 	}
