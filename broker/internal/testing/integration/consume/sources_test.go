@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/client/go/admin"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/sources"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -248,6 +249,49 @@ func TestForwardAfterSeek(t *testing.T) {
 	b.forward(b.next("half"), "half again")
 	b.wantLedger("done", "skipped", "half", "done again", "half again")
 	b.awaitPins(1, 0)
+}
+
+// redrive redrives one job of the queue, as soon as it has failed.
+func (b *books) redrive() {
+	api := adminv1.NewConsumerServiceClient(Administer(b.t, b.node).Conn)
+	Eventually(b.t, "a job is redriven", func() bool {
+		got, err := api.RedriveConsumer(b.ctx, &adminv1.RedriveConsumerRequest{Consumer: "workers"})
+		b.must(err)
+		return got.Published == 1
+	})
+}
+
+// A failed job is not finished, so its results stay pinned while later ones are released.
+func TestForwardOfFailedJob(t *testing.T) {
+	b := startBooks(t)
+	b.add("", "failing", 0)
+	b.add("", "later", 0)
+	b.join()
+	d := b.next("failing")
+	b.half(d, "debit")
+	d.Reject("the credit is refused")
+	b.forward(b.next("later"), "later")
+	b.awaitPins(1, 1)
+	b.passWindow()
+	b.redrive()
+	b.forward(b.next("failing"), "debit again", "credit")
+	b.wantLedger("debit", "later", "credit")
+	b.awaitPins(1, 0)
+}
+
+// The queue has finished a dead letter, and the ledger knows that. Its results are not late all the same.
+func TestForwardOfDeadLetter(t *testing.T) {
+	b := startBooks(t)
+	CreateOn(t, b.node, catalog.StreamSpec{Name: "dead"})
+	b.add("", "failing", 0)
+	b.join(client.DeadLetter("dead"))
+	d := b.next("failing")
+	b.half(d, "debit")
+	d.Reject("the credit is refused")
+	b.awaitPins(1, 0)
+	b.redrive()
+	b.forward(b.next("failing"), "by its id a duplicate", "credit")
+	b.wantLedger("debit", "credit")
 }
 
 func TestSourceEndsWithItsConsumer(t *testing.T) {
