@@ -85,7 +85,7 @@ func (s ImportStream) Subjects() []string {
 }
 
 // PublishAsync does what Client.PublishAsync does, but the record goes to this partition, also in a compacted stream.
-// So a record stays where the import expects it, if the stream gets more partitions. See Message.Partition.
+// So a record stays where the import expects it, if the stream gets more partitions. See Message.PartitionAmong.
 // m needs an ID.
 func (s ImportStream) PublishAsync(ctx context.Context, partition uint32, m Message, done func(Ack, error)) error {
 	if m.ID == "" {

@@ -25,9 +25,9 @@ func ToPartition(n uint32) Placement { return Placement{named: true, number: n} 
 // decides instead, so that deduplication works. A message with a Key or a Condition fails with ErrMalformed.
 func Spread() Placement { return Placement{spread: true} }
 
-// Partition returns the partition that gets the message in a stream with so many partitions. With Spread, the message
+// PartitionAmong returns the partition that gets the message in a stream with so many partitions. With Spread, the message
 // needs an ID.
-func (m *Message) Partition(partitions uint32) uint32 {
+func (m *Message) PartitionAmong(partitions uint32) uint32 {
 	switch {
 	case m.Placement.named:
 		return m.Placement.number
@@ -78,7 +78,7 @@ func (c *Client) placed(ctx context.Context, st *stream, m *Message, t *terms) (
 			Message: fmt.Sprintf("stream %s is compacted, so only the key can choose the partition", st.name),
 		}
 	case at.named || m.ID != "":
-		return producers[m.Partition(n)], nil
+		return producers[m.PartitionAmong(n)], nil
 	default:
 		return producers[st.spread.Add(1)%uint64(n)], nil
 	}

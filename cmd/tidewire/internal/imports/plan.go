@@ -139,7 +139,7 @@ func (p *plan) next(line, hash uint64, m *client.Message, partitions uint32) (st
 	}
 	p.last = s.mark
 	placedIn := p.layouts.at(line)
-	s.partition = m.Partition(placedIn)
+	s.partition = m.PartitionAmong(placedIn)
 	s.tag = tagOf(hash, placedIn)
 	if line <= p.reach && line <= p.finished[s.partition] {
 		s.action = skip
