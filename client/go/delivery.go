@@ -17,8 +17,14 @@ type Delivery struct {
 	Deliveries int
 
 	session  *memberSession
-	answered *bool // guarded by member.mu
-	slot     int   // in the jobTable of its partition
+	answered *answerState // guarded by member.mu
+	slot     int          // in the jobTable of its partition
+}
+
+// answerState says how the application has answered a Delivery.
+type answerState struct {
+	given bool
+	ends  bool // the answer is an ack or a rejection, so no other worker gets the record
 }
 
 // Ack tells the queue that the record is done. Nobody gets it again.
@@ -88,14 +94,15 @@ func (d Delivery) answer(c wire.Consumed) {
 	p := d.session.p.kind.(*queuePart)
 	p.m.mu.Lock()
 	defer p.m.mu.Unlock()
-	if *d.answered {
+	if d.answered.given {
 		return
 	}
-	*d.answered = c.Outcome != wire.OutcomeExtend
+	d.answered.given = c.Outcome != wire.OutcomeExtend
+	d.answered.ends = c.Outcome == wire.OutcomeDone || c.Outcome == wire.OutcomeReject
 	c.Offset = d.Offset
 	c.Count = 1
 	j := p.jobs.of(&d)
-	if j != nil && *d.answered {
+	if j != nil && d.answered.given {
 		p.jobs.remove(d.slot)
 	} else if j != nil {
 		j.since = time.Now()

@@ -26,7 +26,7 @@ func (d Delivery) Forward(ctx context.Context, results ...Message) error {
 	if d.session == nil {
 		return &Error{Code: wire.CodeMalformed, Message: "Forward needs a record from a queue, and this Delivery is empty"}
 	}
-	if err := d.session.p.m.forward(ctx, &d.Record, results, func() bool { return *d.answered }); err != nil {
+	if err := d.session.p.m.forward(ctx, &d.Record, results, func() bool { return d.answered.ends }); err != nil {
 		return err
 	}
 	d.Ack()
@@ -62,7 +62,7 @@ func (c *Consumer) Forward(ctx context.Context, r Record, results ...Message) er
 
 // forward publishes the results of a record, and waits for all answers.
 //
-// answeredLocked reports whether the application has itself answered or committed the record. A finished record then
+// answeredLocked reports whether the application has itself acked, rejected or committed the record. A finished record then
 // does not mean that another worker has stored its results. So these go again without a source, and only their
 // ids count.
 func (m *member) forward(ctx context.Context, r *Record, results []Message, answeredLocked func() bool) error {

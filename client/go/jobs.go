@@ -8,7 +8,7 @@ import (
 
 // job is a record of a queue that the application has received and has not answered yet.
 type job struct {
-	answered   *bool // shared with its Delivery; nil if the slot is free
+	answered   *answerState // shared with its Delivery; nil if the slot is free
 	offset     uint64
 	key        uint64        // see wire.KeyHash
 	since      time.Time     // when it arrived, or was last extended

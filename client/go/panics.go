@@ -30,7 +30,7 @@ func (q *Queue) failFetched() {
 	q.m.mu.Lock()
 	batch := q.fetched
 	q.fetched = nil
-	i := slices.IndexFunc(batch, func(d Delivery) bool { return !*d.answered })
+	i := slices.IndexFunc(batch, func(d Delivery) bool { return !d.answered.given })
 	q.m.mu.Unlock()
 	if i >= 0 {
 		batch[i].failAfterPanic()

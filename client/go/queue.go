@@ -33,8 +33,8 @@ type Queue struct {
 
 	taking        sync.Mutex // held while a goroutine takes a record; locked before member.mu
 	records       deliveredRecords
-	open          bool   // records has a frame
-	answeredFlags []bool // preallocated values for Delivery.answered, to save an allocation for each record
+	open          bool          // records has a frame
+	answeredFlags []answerState // preallocated values for Delivery.answered, to save an allocation for each record
 	damage        damage
 
 	onDemand bool
@@ -232,7 +232,7 @@ func (q *Queue) take(d *Delivery, atOnce bool) (ok, begun bool, err error) {
 					m.signalLocked()
 				}
 				if len(q.answeredFlags) == 0 {
-					q.answeredFlags = make([]bool, 64)
+					q.answeredFlags = make([]answerState, 64)
 				}
 				d.answered = &q.answeredFlags[0]
 				q.answeredFlags = q.answeredFlags[1:]

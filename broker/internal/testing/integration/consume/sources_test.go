@@ -206,6 +206,7 @@ func TestForwardOfLateWorker(t *testing.T) {
 	if _, err := b.Publish(b.ctx, late); !errors.Is(err, client.ErrSourceFinished) {
 		t.Errorf("a late result: %v", err)
 	}
+	stalled.Nak(0) // of a watchdog; it does not finish the record
 	b.must(stalled.Forward(b.ctx, entries("late")...))
 	b.wantLedger("in time")
 }
