@@ -192,7 +192,7 @@ func TestControlVersions(t *testing.T) {
 	}
 	_, err = decodeState(b[:len(old)], defaultLimits)
 	wantErr(t, err, ErrFormat)
-	b[0] = agesVersion + 1
+	b[0] = sourcesVersion + 1
 	_, err = decodeState(b, defaultLimits)
 	wantErr(t, err, storage.ErrVersion)
 	wantErr(t, noAttachment{}.Restore([]byte("positions")), errNoAttachment)

@@ -8,7 +8,7 @@ import (
 func TestJobTableForgetsOnlyOverdueJobs(t *testing.T) {
 	var table jobTable
 	add := func(since time.Time) *Delivery {
-		d := &Delivery{answered: new(bool)}
+		d := &Delivery{answered: new(answerState)}
 		table.add(d, since, time.Hour)
 		return d
 	}

@@ -97,9 +97,9 @@ func TestCommandsAcrossAGap(t *testing.T) {
 				c.mentions("consumer redrive q --yes", "repeat the redrive")
 			}
 			c.ok("consumer", "redrive", "q", "--yes")
-			c.mentions("sub a --from 1h --no-follow", "^ 5 6 5 $")
+			c.mentions("sub a --queue q --count 1", "^ 5 $")
 			c.ok("stream", "purge", "a", "--subject", "a", "--before", "1h", "--yes=a")
-			c.mentions("sub a --last 9 --no-follow", "^ 5 6 5 $")
+			c.mentions("sub a --last 9 --no-follow", "^ 5 6 $")
 		})
 	}
 }

@@ -18,7 +18,7 @@ import (
 )
 
 // readOnly matches the forms of the commands that change nothing.
-var readOnly = regexp.MustCompile(`^autopilot$|^(why|events|top|explain|forecast|sub|\w+ (ls|show|status|can-stop|losses))( --|$)| --dry-run`)
+var readOnly = regexp.MustCompile(`^autopilot$|^(why|events|top|explain|forecast|sub|\w+ (ls|show|status|can-stop|losses|failed))( --|$)| --dry-run`)
 
 // The commands that findings offer exist, and the table of remedies has each one that changes something.
 func TestCommandsOfFindings(t *testing.T) {

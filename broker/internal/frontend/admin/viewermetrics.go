@@ -19,7 +19,8 @@ import (
 // handled in scrape.sees is visible only to clients that get all metrics.
 var publicLabels = []string{
 	"budget", "by", "certificate", "change", "cluster", "code", "commit", "go", "kind", "level", "limit", "method",
-	"node", "operation", "partition", "path", "protocol", "reason", "result", "stage", "state", "status", "version",
+	"node", "operation", "partition", "path", "protocol", "reason", "result", "source", "stage", "state", "status",
+	"version",
 }
 
 // VisibleMetrics filters the series down to those that a client may see. It never sees those with the label value
