@@ -36,6 +36,15 @@ func (q *Queue) ClaimRemoved(w *Worker, claims []wire.Claim, now int64) {
 	slices.SortFunc(removed.jobs, func(a, b record) int { return cmp.Compare(a.offset, b.offset) })
 }
 
+// RunningRemoved returns the offsets of the removed jobs, ascending. The state may have them as done, but their workers
+// can still publish results.
+func (q *Queue) RunningRemoved() (offsets []uint64) {
+	for _, job := range q.removed.jobs {
+		offsets = append(offsets, job.offset)
+	}
+	return offsets
+}
+
 // settleRemoved applies a worker's answer c to its removed jobs in r, and returns how many it has there.
 func (q *Queue) settleRemoved(w *Worker, r Range, c *wire.Consumed, now int64) (held int) {
 	i, _ := search(q.removed.jobs, r.Start)

@@ -69,6 +69,9 @@ func (cs *Consumers) endedHere(ctx context.Context, r endedRequest) (page endedP
 	for _, r := range ended {
 		page.Ended.Append(offsets.Range(r))
 	}
+	if g := p.groups[r.Consumer]; g != nil && g.queue != nil {
+		page.Ended = page.Ended.Without(offsets.Of(g.queue.RunningRemoved()...))
+	}
 	return page, nil
 }
 

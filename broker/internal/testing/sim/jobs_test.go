@@ -288,6 +288,25 @@ func TestJobsKeepTheirKeysWithoutRecords(t *testing.T) {
 	b.gets("c2/1", time.Second)
 }
 
+// The queue marks the expired record of a running job as done. The job's results are not late.
+func TestJobWithoutRecordForwards(t *testing.T) {
+	w := newJobWorld(newCluster(t, 3))
+	w.create(&adminv1.Stream{Name: "results", Partitions: 1})
+	a, b := w.worker(client.OnDemand()), w.worker(client.OnDemand())
+	must(w.producer.Publish(w.ctx, client.Message{Subject: "jobs", Value: []byte("slow"), TTL: 5 * time.Second}))
+	slow := a.gets("slow/1", time.Second)[0]
+	b.gets("", 10*time.Second)
+	w.changeLeader()
+	w.add("-fast")
+	w.ok(b.gets("-fast/1", 5*time.Second)[0].Forward(w.ctx, client.Message{Subject: "results"}), "forward")
+	b.flushes(nil)
+	b.gets("", 10*time.Second) // meanwhile, the result is released
+	w.ok(slow.Forward(w.ctx, client.Message{Subject: "results"}), "forward")
+	if got := must(w.producer.Fetch(w.ctx, "results", 0, client.Linearizable())); len(got.Records) != 2 {
+		t.Errorf("%d results are stored, want 2", len(got.Records))
+	}
+}
+
 // Retention deletes two running jobs, and between them one that no worker has.
 func TestJobsAreNotLostWhileTheyRun(t *testing.T) {
 	w := newJobWorld(newCluster(t, 3))
