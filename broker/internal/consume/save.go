@@ -94,12 +94,9 @@ func (p *Partition) namesAfter(after string) (names []string, err error) {
 			names = append(names, name)
 		}
 	}
-	// If the stream has very many unmoved consumers, the copy derives them too, from those of partition 0. That gives the
-	// same state, unless they have lost records.
-	crowded := len(p.derivableLocked())*len(p.part.Stream().Partitions) > maxUnmovedStates
+	// A mirror needs the unmoved ones too: it may have the progress of a removed consumer with the same name.
 	for d := range p.allUnmovedLocked {
-		derivable := crowded && p.unmovedFloorLocked(d) == p.part.Start()
-		if d.Name > after && !derivable {
+		if d.Name > after {
 			names = append(names, d.Name)
 		}
 	}

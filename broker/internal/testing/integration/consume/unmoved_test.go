@@ -308,8 +308,8 @@ func TestBackupHasUnmovedConsumers(t *testing.T) {
 		t.Errorf("the backup has %s", got)
 	}
 	s.createMany(2100, "orders.>")
-	if got := fmt.Sprint(s.saved()); got != "map[early:0]" {
-		t.Errorf("of very many consumers, the backup has %.100s", got)
+	if got := len(s.saved()); got != 2102 {
+		t.Errorf("of very many consumers, the backup has %d", got)
 	}
 }
 
