@@ -26,11 +26,16 @@ type lossCount struct {
 	inexact    bool   // sinceFloor may be too low: some deletions above floor were not counted
 }
 
+// PrepareDeletion fixes the floors of the unmoved consumers, which would otherwise rise with the log start.
+func (p *Partition) PrepareDeletion() {
+	p.awaitSteps() // a consumer that the catalog has just created must exist here, or its loss is not counted
+	p.storeStart()
+}
+
 // CountLost counts the unprocessed records of each consumer in [from, to), which retention is about to delete. It reads
 // up to backlogBytes of them to apply the consumers' filters. If that is not enough, the count is too low.
 func (p *Partition) CountLost(from, to storage.Offset) {
-	p.awaitSteps() // a consumer that the catalog has just created must exist here, or its loss is not counted
-	p.storeStart()
+	p.PrepareDeletion()
 	part := p.part
 	budget := int64(backlogBytes)
 	p.mu.Lock()

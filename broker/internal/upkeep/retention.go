@@ -152,8 +152,12 @@ func (jb *Jobs) MarkAges() {
 // lossCounter returns the function that counts what consumers lose by a deletion. In a standby or a read-only stream
 // they lose nothing, because their clients get the records from another cluster.
 func lossCounter(p *replica.Partition) func(from, to storage.Offset) {
-	if st := p.Stream(); st.Standby() || st.Frozen() {
+	switch st := p.Stream(); {
+	case st.Standby():
 		return func(_, _ storage.Offset) {}
+	case st.Frozen():
+		// If the stream takes writes again, its unmoved consumers must see the same gap as the stored ones.
+		return func(_, _ storage.Offset) { consume.Of(p).PrepareDeletion() }
 	}
 	return consume.Of(p).CountLost
 }
