@@ -208,7 +208,7 @@ func (m *mirroring) store(data []byte) error {
 		err = cmp.Or(p.Command(func(out *consumers.Commands) {
 			outdated = m.checkCurrent()
 			if outdated == nil {
-				copied.Create(out)
+				copied.CreateBeforeFailed(out)
 			}
 		}), outdated)
 	case copied.Same(*existing):
@@ -216,13 +216,14 @@ func (m *mirroring) store(data []byte) error {
 	case !standby:
 		// Clients may use the consumer here, so replacing it would drop their acks.
 		return m.merge(copied, existing)
-	case copied.Extends(existing): // the copy only has more progress
+	case !p.hasReopened(copied.Name) && copied.Extends(existing): // the copy only has more progress
 		return m.edit(copied.Name, copied.Follow)
 	default:
 		// The copy has been changed or moved back at the source. Progress cannot be taken away, so create it again.
+		// That also drops what a redrive has reopened before the stream became a standby, which Follow would not finish.
 		err = m.edit(copied.Name, func(now *consumers.Consumer, out *consumers.Commands) {
 			out.Remove(now.ID)
-			copied.Create(out)
+			copied.CreateBeforeFailed(out)
 		})
 	}
 	if err != nil {
@@ -258,7 +259,7 @@ func (m *mirroring) merge(copied, existing *saved.Consumer) error {
 		m.out.Ahead = append(m.out.Ahead, copied.Name)
 		m.mu.Unlock()
 	case existing.Floor < copied.Floor:
-		if err := p.passBelow(copied.Name, copied.Floor); err != nil {
+		if err := p.passBelow(copied); err != nil {
 			return err
 		}
 	}
@@ -266,6 +267,7 @@ func (m *mirroring) merge(copied, existing *saved.Consumer) error {
 		if copied.Note != existing.Note {
 			out.ConfigureNoted(copied.Name, copied.Floor, &copied.Config, copied.Note)
 		}
+		copied.RemoveFailed(saved.Reopened(now)) // a redrive in the mirror stays in effect
 		copied.Follow(now, out)
 	})
 }
@@ -276,10 +278,30 @@ func (m *mirroring) refuse(name, why string) {
 	m.out.Refused[name] = why
 }
 
-// passBelow marks the records of a consumer below an offset as processed, even if it has members.
-func (p *Partition) passBelow(name string, to uint64) error {
-	const keepsAcks = true
-	return p.edit(name, func(c *consumers.Consumer, _ *consumers.Commands) {
-		p.seekLocked(c, p.part.Start(), to, keepsAcks)
+// hasReopened reports whether a consumer has records that a redrive has reopened.
+func (p *Partition) hasReopened(name string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c := p.state.Progress(name)
+	return c != nil && len(c.Reopened(0, 1)) > 0
+}
+
+// passBelow gives a consumer the failed jobs of its copy, and marks its records below the copy's floor as processed,
+// even if it has members. It spares the records that a redrive has reopened here.
+func (p *Partition) passBelow(copied *saved.Consumer) error {
+	return p.edit(copied.Name, func(c *consumers.Consumer, out *consumers.Commands) {
+		reopened := saved.Reopened(c)
+		copied.RemoveFailed(reopened)
+		copied.AdvanceFailed(c, out)
+		var unfinished []consumers.Range
+		for _, r := range (offsets.Set{{End: copied.Floor}}).Without(reopened) {
+			if c.Next(r.Start) < r.End {
+				unfinished = append(unfinished, consumers.Range(r))
+			}
+		}
+		if len(unfinished) > 0 {
+			p.countLostOnMoveLocked(c, p.part.Start())
+			p.skipLocked(c, unfinished...)
+		}
 	})
 }

@@ -1,6 +1,8 @@
 package consume
 
 import (
+	"slices"
+
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -71,15 +73,27 @@ func (p *Partition) seekLocked(c *consumers.Consumer, logStart, to uint64, keepA
 		p.countRewind(c, to)
 		return
 	}
-	p.commands.Finish(c, consumers.Range{End: to})
-	switch g := p.groups[c.Name]; {
+	p.skipLocked(c, consumers.Range{End: to})
+}
+
+// skipLocked adds the commands that mark records as processed. The ranges must ascend, and each record before or
+// between them must be done or reopened.
+func (p *Partition) skipLocked(c *consumers.Consumer, all ...consumers.Range) {
+	for _, r := range all {
+		p.commands.Finish(c, r)
+	}
+	g := p.groups[c.Name]
+	held := func(r consumers.Range) bool { return g.queue.CountHeld(r.End) > g.queue.CountHeld(r.Start) }
+	switch {
 	case g == nil:
-	case g.queue == nil || g.queue.CountHeld(to) > 0:
-		// A member has records that the seek skips, and may not have begun with them. Only ending it takes them back.
+	case g.queue == nil || slices.ContainsFunc(all, held):
+		// A member has records that are skipped, and may not have begun with them. Only ending it takes them back.
 		g.endLocked(errMoved(c.Name))
 	default:
 		// No worker holds a skipped record, so the workers can stay.
-		g.queue.Pass(consumers.Range{End: to}, &p.commands)
+		for _, r := range all {
+			g.queue.Pass(r, &p.commands)
+		}
 		g.pumpLocked()
 	}
 }

@@ -137,7 +137,12 @@ func (c *Consumer) Create(out *consumers.Commands) {
 // Advance appends to out the commands that give the rest of the progress to the consumer that Create has made. It
 // is idempotent.
 func (p *Progress) Advance(to *consumers.Consumer, out *consumers.Commands) {
-	p.advanceFailed(to, out)
+	p.AdvanceFailed(to, out)
+	p.advanceRest(to, out)
+}
+
+// advanceRest does what Advance does, except for the failed jobs.
+func (p *Progress) advanceRest(to *consumers.Consumer, out *consumers.Commands) {
 	for _, r := range p.Done {
 		// Skip a range that the consumer has already acked completely, so that a repetition adds no command.
 		if to.Next(r.Start) < r.End {
@@ -237,12 +242,14 @@ func (p *Progress) Truncate(end uint64) {
 }
 
 // Rewind gives the consumer the progress that it had earlier. It never acks a record that is unacked now. After a
-// seek backwards, for example, the earlier progress has such acks, and Rewind then keeps only the lower Floor.
+// seek backwards, for example, the earlier progress has such acks, and Rewind then keeps only the lower Floor,
+// and the failed jobs of both below it.
 func (c *Consumer) Rewind(earlier Progress) {
 	now := c.state().Consumer(c.Name)
 	unacked := func(r consumers.Range) bool { return now.Next(r.Start) < r.End }
 	if earlier.Floor > c.Floor || slices.ContainsFunc(earlier.Done, unacked) {
-		earlier = Progress{Floor: min(earlier.Floor, c.Floor), Failed: c.Failed, Reasons: c.Reasons}
+		earlier = Progress{Floor: min(earlier.Floor, c.Floor), Failed: earlier.Failed, Reasons: earlier.Reasons}
+		earlier.addFailed(c.Progress)
 		earlier.RemoveFailed(offsets.Set{{Start: earlier.Floor, End: math.MaxUint64}})
 	}
 	c.Progress = earlier

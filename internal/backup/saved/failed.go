@@ -1,6 +1,7 @@
 package saved
 
 import (
+	"math"
 	"slices"
 
 	"github.com/tidewire/tidewire/internal/consumers"
@@ -29,8 +30,25 @@ func (p *Progress) RemoveFailed(jobs offsets.Set) {
 	p.Reasons = left
 }
 
-// advanceFailed appends to out the commands that give a consumer the failed jobs and the reasons that it lacks.
-func (p *Progress) advanceFailed(to *consumers.Consumer, out *consumers.Commands) {
+// addFailed adds the failed jobs of other that p lacks, with their reasons.
+func (p *Progress) addFailed(other Progress) {
+	other.RemoveFailed(setOf(p.Failed))
+	p.Failed = rangesOf(offsets.Union(setOf(p.Failed), setOf(other.Failed)))
+	p.Reasons = slices.Concat(p.Reasons, other.Reasons)
+}
+
+// CreateBeforeFailed does what Create does, but at the first failed job if that is below Floor. So no failed job counts
+// as ended before Follow has added the rest.
+func (c Consumer) CreateBeforeFailed(out *consumers.Commands) {
+	if len(c.Failed) > 0 {
+		c.Floor = min(c.Floor, c.Failed[0].Start)
+	}
+	c.Create(out)
+}
+
+// AdvanceFailed appends to out the commands that give a consumer the failed jobs and the reasons that it lacks. They
+// must precede any command that marks these jobs as done: if the log ends between the two, the jobs have ended.
+func (p *Progress) AdvanceFailed(to *consumers.Consumer, out *consumers.Commands) {
 	for _, r := range p.Failed {
 		for _, part := range (offsets.Set{offsets.Range(r)}).Without(setOf(to.FailedJobs(r))) {
 			out.Keep(to.ID, consumers.Reason{Range: consumers.Range(part)})
@@ -43,6 +61,9 @@ func (p *Progress) advanceFailed(to *consumers.Consumer, out *consumers.Commands
 		}
 	}
 }
+
+// Reopened returns the records of a consumer that a redrive has reopened, and that are not done.
+func Reopened(c *consumers.Consumer) offsets.Set { return setOf(c.Reopened(0, math.MaxInt)) }
 
 func setOf(all []consumers.Range) (s offsets.Set) {
 	for _, r := range all {

@@ -18,13 +18,14 @@ func (c Consumer) Same(other Consumer) bool {
 func (c *Consumer) Follow(to *consumers.Consumer, out *consumers.Commands) {
 	failed := setOf(to.FailedJobs(consumers.Range{End: math.MaxUint64}))
 	out.Discard(to.ID, rangesOf(failed.Without(failed.Without(c.Ended()))))
+	c.AdvanceFailed(to, out)
 	switch {
 	case c.Committed && c.Floor >= to.Floor:
 		out.Commit(c.Name, c.Floor, c.Metadata)
 	case c.Floor > to.Floor:
 		out.Done(to.ID, consumers.Range{End: c.Floor})
 	}
-	c.Advance(to, out)
+	c.advanceRest(to, out)
 }
 
 // Extends reports whether c is a later state of earlier: whether the commands of Follow turn earlier into c. They

@@ -126,6 +126,45 @@ func TestFailedJobsAreSaved(t *testing.T) {
 	}
 }
 
+func TestRewindKeepsEarlierFailedJobs(t *testing.T) {
+	c := withFailedJobs()
+	c.Rewind(Progress{
+		Floor:   12,
+		Failed:  []consumers.Range{{Start: 1, End: 2}, {Start: 3, End: 4}, {Start: 5, End: 6}},
+		Reasons: []consumers.Reason{{Range: consumers.Range{Start: 1, End: 2}, Text: "old"}},
+	})
+	if got := fmt.Sprint(c.Floor, c.Failed, c.Reasons); got != "5 [{1 2} {3 5}] [{{1 2} 0 old} {{4 5} 0 no}]" {
+		t.Errorf("got %s", got)
+	}
+}
+
+// The log can end after any entry of a copy.
+func TestInterruptedCopyEndsNoFailedJob(t *testing.T) {
+	want := &Consumer{Name: "w", Config: wire.ConsumerConfig{Kind: wire.KindQueue}, Floor: 100_000}
+	for at := uint64(10); at < want.Floor; at += 2 {
+		want.Failed = append(want.Failed, consumers.Range{Start: at, End: at + 1})
+	}
+	var create, follow consumers.Commands
+	state := new(consumers.State)
+	want.CreateBeforeFailed(&create)
+	apply(state, &create, want.Name)
+	want.Follow(state.Consumer(want.Name), &follow)
+	if len(follow.Entries()) < 2 {
+		t.Fatal("the commands fit into one entry")
+	}
+	for i, entry := range follow.Entries() {
+		if ended := Of(state.Consumer(want.Name)).Ended().Without(want.Ended()); len(ended) > 0 {
+			t.Fatalf("before entry %d, %d failed jobs have ended", i, ended.Count())
+		}
+		if err := state.Apply(entry); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if !want.Same(*Of(state.Consumer(want.Name))) {
+		t.Error("the copy is another consumer")
+	}
+}
+
 func TestRewindAcksNothing(t *testing.T) {
 	for want, earlier := range map[string]Progress{
 		"2 [{8 9}]": {Floor: 2, Done: []consumers.Range{{Start: 8, End: 9}}},
