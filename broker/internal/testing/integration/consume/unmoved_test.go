@@ -438,3 +438,21 @@ func TestHeldFormatStoresAllConsumers(t *testing.T) {
 	s.wantStored("billing")
 	s.want("billing", 0, 15, 5)
 }
+
+// The floor of an unmoved consumer stays, as that of a stored one does.
+func TestUnmovedConsumerKeepsItsFloorInFrozenStream(t *testing.T) {
+	t.Parallel()
+	s := startStopped(t, t.TempDir(), 2)
+	s.publish(10)
+	s.publish(10)
+	s.create("billing", "orders.>")
+	s.wantStored()
+	_, err := s.node.Catalog.UpdateStream(s.ctx, "orders", catalog.StreamUpdate{ReadOnly: &catalog.ReadOnly{MovesTo: "paris"}})
+	s.must(err)
+	part := s.partition().Replica()
+	Eventually(t, "the stream is frozen", func() bool { return part.Stream().Frozen() })
+	Eventually(t, "the deletion", func() bool { return s.node.Jobs.MoveStart(part, 10) == nil })
+	if got := fmt.Sprint(part.Start(), s.saved()); got != "10 map[billing:0]" {
+		t.Errorf("the log start and the floors are %s", got)
+	}
+}
