@@ -402,12 +402,16 @@ func TestConsumersCountAgainstTheMemory(t *testing.T) {
 	}
 
 	// An existing consumer still starts, and a node that is over its budget does too.
-	_, err := s.client.Consumer(s.ctx, "small", "orders.>")
+	_, err := s.client.Consumer(s.ctx, "small", "orders.>", client.JoinAll())
 	s.must(err)
 	s.must(s.client.Close())
 	StopNode(t, s.node)
 	s = startStopped(t, dir, 8, leastMemory)
 	s.want("device-7", 0, 1, 0)
+	for partition := range uint32(8) { // each has applied its log after this
+		_, err := s.client.Fetch(s.ctx, "orders", partition, client.Linearizable())
+		s.must(err)
+	}
 	if err := s.admin.CreateConsumer(s.ctx, admin.Consumer{Name: "more", Filters: []string{"orders.>"}}); err == nil {
 		t.Error("after a restart, the node has forgotten its consumers")
 	}
