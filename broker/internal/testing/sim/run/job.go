@@ -14,6 +14,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // job is one test with one seed. Each job has its own process, so that it replays without the others.
@@ -49,8 +51,32 @@ type result struct {
 	err    error
 }
 
-// jobTimeout is in real time. It ends a test in which a goroutine never blocks, so that virtual time stands still.
-const jobTimeout = 10 * time.Minute
+const (
+	// jobCPU ends a test in which a goroutine never blocks, so that virtual time stands still. It counts processor time,
+	// because the gate runs the simulator at the lowest priority, where a test may get almost none for many minutes.
+	jobCPU = 10 * time.Minute
+	// jobTimeout is in real time. It ends a test that is blocked outside the simulation.
+	jobTimeout = time.Hour
+)
+
+// errNoResult is the cause with which a job is stopped at one of these limits.
+var errNoResult = errors.New("no result")
+
+// limitCPU calls stop if a process has used jobCPU before ctx ends.
+func limitCPU(ctx context.Context, pid int, stop context.CancelCauseFunc) {
+	clock := int32(^pid<<3 | 2) // as clock_getcpuclockid(3) computes it on Linux
+	for tick := time.Tick(10 * time.Second); ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick:
+		}
+		var used unix.Timespec
+		if unix.ClockGettime(clock, &used) == nil && time.Duration(used.Nano()) > jobCPU {
+			stop(fmt.Errorf("%w after %v of processor time", errNoResult, jobCPU))
+		}
+	}
+}
 
 // run runs the job's test in its own process. A skipped test counts as failed.
 func (j job) run(ctx context.Context) (r result) {
@@ -64,8 +90,10 @@ func (j job) run(ctx context.Context) (r result) {
 	if err != nil {
 		return result{job: j, err: err}
 	}
-	ctx, cancel := context.WithTimeout(ctx, jobTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, jobTimeout, fmt.Errorf("%w after %v", errNoResult, jobTimeout))
 	defer cancel()
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
 	args := append([]string{"-test.v", "-test.run", "^" + j.test + "$", "-seed", fmt.Sprint(j.seed)}, j.args...)
 	cmd := exec.CommandContext(ctx, binary, args...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // prints the stacks
@@ -77,14 +105,18 @@ func (j job) run(ctx context.Context) (r result) {
 		cmd.Stdout = io.MultiWriter(&output, os.Stdout)
 	}
 	cmd.Stderr = cmd.Stdout
-	r.err = cmd.Run()
+	r.err = cmd.Start()
+	if r.err == nil {
+		go limitCPU(ctx, cmd.Process.Pid, stop)
+		r.err = cmd.Wait()
+	}
 	r.output = output.String()
 	if s := cmd.ProcessState; s != nil {
 		r.cpu = s.UserTime() + s.SystemTime()
 	}
 	switch {
-	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		r.err = fmt.Errorf("no result after %v", jobTimeout)
+	case errors.Is(context.Cause(ctx), errNoResult):
+		r.err = context.Cause(ctx)
 	case r.err == nil && (strings.Contains(r.output, "--- SKIP") || !strings.Contains(r.output, "--- PASS")):
 		r.err = errors.New("a test was skipped")
 	}
