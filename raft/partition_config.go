@@ -50,8 +50,8 @@ type PartitionConfig struct {
 	// Advanced is called after the high watermark moved. It is called before Committed, so that waiting readers get the
 	// records as early as possible. It must not block. Default: none.
 	Advanced func()
-	// SourcesDue asks for queries of the partition's Inputs, because a batch waits for one, or many records have been
-	// pinned. It must not block or call the partition. Default: none.
+	// SourcesDue is called when the progress of the partition's Inputs should be queried: a batch waits for it, or many
+	// records have been pinned. It must not block or call the partition. Default: none.
 	SourcesDue func()
 	// Leadership is called when this node begins to accept publishes, and when it stops. It must not block. Default:
 	// none.

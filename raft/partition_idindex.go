@@ -35,7 +35,7 @@ func (x idIndex) find(ring []storedID, id wire.ID) (slot uint32, ok bool) {
 	return uint32(cell) - 1, cell != 0
 }
 
-// put makes a slot the one of its id.
+// put maps the id in a slot to that slot, replacing any earlier slot of the id.
 func (x idIndex) put(ring []storedID, slot uint32) {
 	hash := hashID(ring[slot].id)
 	x[x.locate(ring, ring[slot].id, hash)] = uint64(hash)<<32 | uint64(slot+1)

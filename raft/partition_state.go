@@ -26,9 +26,10 @@ import (
 //
 // Version 4 is written only if the attachment has a state, version 5 only if there are ids, and version 6 only after an
 // entry with a window. A partition with age marks has version 7: Version u8 | the marks (ageMarks.append) | a state of
-// version 3 to 6. Version 2 has no checksums. A batch that is sent again is then not compared with one that was
-// published before. A partition with sources has version 8: Version u8 | the table of package sources | a state of
+// version 3 to 6. A partition with sources has version 8: Version u8 | the table of package sources | a state of
 // version 3 to 7.
+//
+// Version 2 has no checksums. A batch that is sent again is then not compared with one that was published before.
 const (
 	stateVersion    = 3
 	attachedVersion = 4

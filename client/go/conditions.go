@@ -44,7 +44,7 @@ func (t *terms) place(p *producer) (*producer, *terms) {
 	if t.target.stream == p.stream {
 		p = t.target
 	}
-	if t.id != (wire.ID{}) { // terms remain, so spare the copy
+	if t.id != (wire.ID{}) { // the id keeps the terms from being empty, so no copy is needed
 		return p, t
 	}
 	left := *t
@@ -139,8 +139,8 @@ func (b *batch) termsAt(index uint32) *terms {
 	return t
 }
 
-// conditionsLocked encodes the conditions under which b is sent on a connection, and returns the version of its PUBLISH.
-// It returns nil if there are none.
+// conditionsLocked encodes the conditions under which b is sent on a connection, and returns the version of its
+// PUBLISH. encoded is nil if there are none.
 func (p *producer) conditionsLocked(b *batch, cn *conn) (encoded []byte, version uint8) {
 	var c wire.Conditions
 	if b.conditions != nil {

@@ -75,7 +75,8 @@ func (d Delivery) KeepAlive() (stop func()) {
 }
 
 // Reject tells the queue that the record can never be processed. The queue keeps it as a failed job with this reason,
-// until `tidewire consumer redrive` runs it again. With DeadLetter it becomes a dead letter, and reason is in its headers.
+// until it is redriven or discarded. With DeadLetter it becomes a dead letter, and reason is in its headers. Without
+// DeadLetter, a queue drops it if it has the setting discard_failed, or if the cluster is held at data format 21.
 func (d Delivery) Reject(reason string) {
 	d.answer(wire.Consumed{Outcome: wire.OutcomeReject, Reason: reason})
 }

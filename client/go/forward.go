@@ -13,10 +13,11 @@ import (
 //
 // If the application is killed in between, the record is redelivered. Forward then stores only the results that are
 // missing, so each is stored exactly once, however late that is. If the worker is so slow that the queue has finished
-// the record without it, Forward stores nothing again, and that is no error.
+// the record without it, Forward stores no result twice, and returns nil.
 //
 // For the same record, the application must give the same subjects and keys, in the same order. If the values differ,
-// the first one stays. A result with an ID is deduplicated only by that, for a limited time (see Message.ID).
+// the first one stays. A result with its own ID is deduplicated only by that ID, for a limited time (see Message.ID).
+// So are all results while the cluster is held at data format 21.
 //
 // The results are no transaction: readers see them one after the other. After an error, some may be stored, and the
 // record has no answer. The application should then have it delivered again, as Queue.Each does.
@@ -62,9 +63,9 @@ func (c *Consumer) Forward(ctx context.Context, r Record, results ...Message) er
 
 // forward publishes the results of a record, and waits for all answers.
 //
-// answeredLocked reports whether the application has itself acked, rejected or committed the record. A finished record then
-// does not mean that another worker has stored its results. So these go again without a source, and only their
-// ids count.
+// answeredLocked reports whether the application has itself acked, rejected or committed the record. If so, no other
+// worker has stored the results, although the record is finished. forward then publishes late results again without a
+// source, so that only their ids deduplicate them.
 func (m *member) forward(ctx context.Context, r *Record, results []Message, answeredLocked func() bool) error {
 	m.mu.Lock()
 	in := m.inputLocked(r)

@@ -11,8 +11,8 @@ import (
 
 // ImportProgress says how far an import has come in one partition.
 type ImportProgress struct {
-	Finished uint64 // all sequences below it that belong into the partition have their ack
-	Digest   []byte // describes the finished input, so that a rerun can tell another one; at most wire.MaxDigest bytes
+	Finished uint64 // all sequences below it that belong to the partition have their ack
+	Digest   []byte // a hash of the finished input, by which a rerun detects another one; at most wire.MaxDigest bytes
 }
 
 // Imported is what a partition has of an import. It is zero if the partition does not know the import.
@@ -37,11 +37,11 @@ func (c *Client) Import(ctx context.Context, stream string, partition uint32, so
 	return ImportStream{c, st}.Import(ctx, partition, source)
 }
 
-// FinishImport stores the progress of an import in a partition, unless that has as much already. It returns the
-// progress that the partition has then. The errors are those of Import.
+// FinishImport stores the progress of an import in a partition, unless the partition has as much already. It returns
+// the progress that the partition has afterwards. The errors are those of Import.
 //
 // If the stream may be deleted and created again during the import, use an ImportStream. The new stream would otherwise
-// take records for finished that it has never got.
+// treat records as finished that it has never received.
 func (c *Client) FinishImport(
 	ctx context.Context, stream string, partition uint32, source wire.Source, progress ImportProgress,
 ) (ImportProgress, error) {
@@ -95,7 +95,7 @@ func (s ImportStream) PublishAsync(ctx context.Context, partition uint32, m Mess
 	if producers := *s.st.producers.Load(); uint64(partition) < uint64(len(producers)) {
 		t.target = producers[partition]
 	} else {
-		m.Placement = ToPartition(partition) // which looks whether the stream has grown, or fails
+		m.Placement = ToPartition(partition) // publish checks whether the stream has grown, and fails if not
 	}
 	return s.c.publish(ctx, &m, &t, nil, done)
 }

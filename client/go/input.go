@@ -59,7 +59,8 @@ func (in Input) Result(index int, m Message) Message {
 	return m
 }
 
-// origin returns the origin of a result. Its tag has no number of the cluster, so it stays the same in a restored stream.
+// origin returns the origin of a result. Its tag depends on no id that the cluster assigns, so it stays the same in a
+// restored stream.
 func (in Input) origin(index int, subject string) Origin {
 	var fixed [16]byte
 	binary.LittleEndian.PutUint64(fixed[:], uint64(in.Stored))

@@ -404,7 +404,7 @@ type delivered struct {
 	header     wire.RecordsHeader
 	runs       []byte // in buf
 	deliveries uint32 // for a queue: how often the records have been delivered
-	anew       spans  // for a queue: records that the application has acked, and needs again; see queuePart.settledAcksLocked
+	anew       spans  // for a queue: acked records that a redrive has reopened; see queuePart.settledAcksLocked
 	count      int    // with OnDemand: number of records
 	size       int64
 	cost       int64 // the bytes that it counts in member.memory

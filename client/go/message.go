@@ -30,7 +30,7 @@ type Message struct {
 	// Readers do not get the ID. Empty: none.
 	ID string
 
-	// Origin ties the message to repeatable work, so that it is stored once without a limit of time. Nil: none.
+	// Origin ties the message to repeatable work, so that it is stored once however late the repeat is. Nil: none.
 	Origin *Origin
 
 	// TTL is how long the record lives, at least time.Millisecond, from when the broker stores it. After that, nobody

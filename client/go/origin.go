@@ -23,7 +23,7 @@ var errOriginWithCondition = &Error{
 }
 
 // withOrigin returns the terms for a message with an Origin. t may be nil. It gives the message an ID if it has none,
-// because a node that stores no sources yet has only that.
+// because a cluster that stores no sources deduplicates only by the ID.
 func withOrigin(m *Message, t *terms) (*terms, error) {
 	o := m.Origin
 	if t != nil && t.needsOwnBatch() {
@@ -102,8 +102,8 @@ func (b *batch) keepOrigins(kept []wire.Origin) {
 	}
 }
 
-// isSourceVerdict reports whether a refusal says what the partition knows of the sources of some records. The node has
-// looked at the batch's sequence before, so no earlier attempt has stored the batch.
+// isSourceVerdict reports whether a refusal says what the partition knows of the sources of some records. The node checks
+// the batch's sequence first, so such a refusal proves that no earlier attempt has stored the batch.
 func isSourceVerdict(e *wire.Error) bool {
 	return e.Code == wire.CodeSourceFinished || e.Code == wire.CodeSourceConflict
 }

@@ -25,8 +25,8 @@ func ToPartition(n uint32) Placement { return Placement{named: true, number: n} 
 // decides instead, so that deduplication works. A message with a Key or a Condition fails with ErrMalformed.
 func Spread() Placement { return Placement{spread: true} }
 
-// PartitionAmong returns the partition that gets the message in a stream with so many partitions. With Spread, the message
-// needs an ID.
+// PartitionAmong returns the partition that gets the message in a stream with this number of partitions. With Spread,
+// the message needs an ID.
 func (m *Message) PartitionAmong(partitions uint32) uint32 {
 	switch {
 	case m.Placement.named:

@@ -26,7 +26,7 @@ const (
 // A worker keeps its records through a leader change.
 //
 // Records with the same key are processed one after the other, in order. If one of them is redelivered, so are the
-// later ones. Other records may overtake each other.
+// later ones. Other records may overtake each other. A redriven job runs after the later ones that have passed it.
 type Queue struct {
 	m           *member
 	maxInFlight int // MaxInFlight

@@ -44,7 +44,7 @@ func (p *queuePart) isDoneLocked(r *Record, in *delivered) bool {
 }
 
 // settledAcksLocked returns the remembered acks in r that the node has answered. If a first delivery of such a record
-// arrives after that answer, it is no late copy: a redrive has reopened the record.
+// arrives after that answer, it is not a late copy: a redrive has reopened the record.
 func (p *queuePart) settledAcksLocked(r span) (settled spans) {
 	acked := p.acked[0].within(r)
 	for _, older := range p.acked[1].within(r) {

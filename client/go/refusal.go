@@ -29,7 +29,7 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 		return false
 	}
 	b.drops++
-	// A verdict on a source is an answer, and wrong for any other record.
+	// A verdict on a source holds only for the records that it names, so it must never fail the whole batch.
 	if b.drops > maxDrops && len(b.waits) == 0 && p.c.shared == nil && !isSourceVerdict(e) {
 		return false
 	}

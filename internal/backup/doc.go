@@ -25,9 +25,9 @@
 //
 // The manifest has the consumers. They were saved before the marks, so they are never ahead of the records.
 //
-// The sources are saved after the marks, so they cover the records. If they have imports, the mark moves to where the
-// partition ended at that time. Sources do not raise the format of a manifest: a version that does not know them
-// restores the backup without them, and leaves their objects alone.
+// The sources are saved after the marks, so they cover the records. If they include imports, the mark moves to where
+// the partition ended at that time. Sources do not raise the format of a manifest: a version that does not know
+// them restores the backup without them, and leaves their objects alone.
 //
 // Objects never change, and a manifest has the checksum of each. The ids of clusters and streams are never reused,
 // so a stream that was deleted and recreated begins with objects of its own.

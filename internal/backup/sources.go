@@ -15,7 +15,8 @@ import (
 )
 
 // This file saves and restores sources (package sources). A source that a restored partition lacks can cause a repeat.
-// One that covers a missing record loses that record, which is worse. So in doubt a restore leaves a source out.
+// A source that covers a missing record loses that record, which is worse. So if in doubt, a restore leaves the source
+// out.
 
 // SourcePage describes an object with sources of a partition.
 type SourcePage struct {
@@ -87,7 +88,7 @@ func (j *job) putSources(ctx context.Context, encoded []byte) error {
 	return j.store.Put(ctx, name, bytes.NewReader(encoded), page.Bytes)
 }
 
-// saveLaterSources adds the present sources of the partitions whose marks have risen while the backup read them. It
+// saveLaterSources adds the current sources of the partitions whose marks have risen while the backup read them. It
 // then reads the records that those need. It does so only once, because a busy bucket raises its mark with every read.
 func (c *creator) saveLaterSources(ctx context.Context, jobs []*job) error {
 	if c.Sources == nil {
@@ -142,7 +143,7 @@ func (r *Restoration) restoreSourcesOf(
 	missing := append(slices.Clone(r.Stream.Partitions[number].Lost), Range{First: r.ends[number], End: math.MaxUint64})
 	for _, object := range r.Manifest.sourceParts(r.Stream, number) {
 		encoded, err := object.read(ctx, store)
-		if errors.Is(err, ErrDamaged) { // that must not keep the records from being restored
+		if errors.Is(err, ErrDamaged) { // corrupt sources must not fail the restore of the records
 			leftOut(err.Error())
 			continue
 		}
@@ -150,7 +151,7 @@ func (r *Restoration) restoreSourcesOf(
 			return err
 		}
 		page, err := sources.DecodePage(encoded)
-		if err != nil { // its checksum is right
+		if err != nil { // the checksum is right, so a newer version has written the page
 			leftOut(ErrVersion.Error())
 			continue
 		}

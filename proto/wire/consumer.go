@@ -26,7 +26,7 @@ type ConsumerConfig struct {
 
 	// These fields are for queues, and otherwise 0. Durations are whole ms.
 	AckWait       time.Duration // a record that is not acknowledged for this long is delivered again; 0: the node's default
-	MaxDeliveries uint32        // after that many deliveries a record becomes a dead letter; 0: never
+	MaxDeliveries uint32        // after that many deliveries a record becomes a failed job or a dead letter; 0: never
 	// The delay after the first, second, … delivery that failed; the last one repeats; empty: the node's default.
 	Backoff    []time.Duration
 	DeadLetter string // the subject under which the node publishes dead letters; empty: the queue keeps failed jobs

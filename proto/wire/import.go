@@ -17,8 +17,8 @@ type Import struct {
 	Stream    uint64
 	Partition uint32
 	Source    Source // an import
-	Finished  uint64 // all sequences below it that belong into this partition have their ack
-	Digest    []byte // describes the finished input; the node does not look into it
+	Finished  uint64 // all sequences below it that belong to this partition have their ack
+	Digest    []byte // describes the finished input; the node does not interpret it
 	From      uint64 // the answer lists the stored records from this sequence on
 }
 

@@ -3,7 +3,7 @@ package wire
 import "encoding/binary"
 
 // VersionSources is the protocol version that adds sources: version 3 of PUBLISH, version 1 of STORED, IMPORT and
-// IMPORTED. It has all of Version.
+// IMPORTED. It includes everything of protocol version 1.
 const VersionSources = 2
 
 // MaxSources is the largest number of sources in one batch.
@@ -19,11 +19,11 @@ type Source struct {
 	Consumer   string
 	Stream     uint64
 	Partition  uint32
-	Generation uint64 // of Stored; not 0
+	Generation uint64 // from Stored.Generation; not 0
 
 	// An import. Its sender chooses the sequences, and says with IMPORT which are finished.
 	Import  ID     // not zero
-	Subject string // one of the stream. Only a client that may publish it can name the import
+	Subject string // a subject of the stream. Only a client that may publish it can name the import
 }
 
 // The first byte of an encoded Source.
@@ -102,7 +102,7 @@ func (c *Conditions) appendOrigins(dst []byte) []byte {
 	return dst
 }
 
-// origins decodes what appendOrigins has written for so many records.
+// origins decodes what appendOrigins has written for a batch with this number of records.
 func (d *decoder) origins(c *Conditions, records uint32) {
 	n := d.count("sources", 1)
 	if d.err == nil && (n == 0 || n > MaxSources || records > MaxIDs || int(records) > len(d.b)) {

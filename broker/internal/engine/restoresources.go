@@ -79,14 +79,14 @@ func decodeSources(encoded []byte) (sources.Page, error) {
 
 // mayRestoreSource reports whether the client may bring a source into a stream that it restores.
 func (c *Caller) mayRestoreSource(state *catalog.State, k sources.Key) bool {
-	if k.IsImport() { // it concerns only that stream, whose records the client chooses too
+	if k.IsImport() { // an import concerns only this stream, whose records the client supplies too
 		return true
 	}
 	if subjects, known := scopeOfSource(state, k); known {
 		return scope.Authorize(c.MayIndirectly, k.Consumer, subjects, nil) == nil
 	}
-	// The catalog gets a restored consumer only when the restore of its stream ends, which may also be a later one.
-	// So the client must be able to create such a consumer itself.
+	// The catalog gets a restored consumer only when the restore of its stream ends, and that stream may be restored
+	// later. So the client must have the permissions to create such a consumer itself.
 	input := state.Stream(k.Stream)
 	switch {
 	case input == nil:

@@ -15,10 +15,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// This file reads the sources of a partition for a copy. restoresources.go writes them.
+// This file reads the sources of a partition for a backup. restoresources.go writes them.
 
-// HoldSources begins or ends a hold of the streams with these names, or of all. It leaves out those that the client may
-// not read. broken is that of consume.Consumers.HoldSources.
+// HoldSources begins or ends a hold, during which the streams with these names release no pins. No names mean all
+// streams. It leaves out those that the client may not read. For broken, see consume.Consumers.HoldSources.
 func (c *Caller) HoldSources(ctx context.Context, id string, names []string, end bool) (broken bool, err error) {
 	state, err := c.engine.confirmedState(ctx)
 	if err != nil || !HasSources(state) {
@@ -67,13 +67,13 @@ type saveSourcesAnswer struct {
 	Page      []byte `json:",omitempty"`
 	More      bool   `json:",omitempty"`
 	End       uint64
-	Consumers []sources.Key `json:",omitempty"` // in the first page: those of all pages, as unfinishedKeys has them
+	Consumers []sources.Key `json:",omitempty"` // only in the first page: the consumers with pins; see unfinishedKeys
 }
 
 var errSourcesToken = &wire.Error{Code: wire.CodeMalformed, Message: "page_token is not from an earlier page"}
 
-// SaveSources returns a page of the sources of a partition, as far as the client may see them. The hashes in them tell
-// something of the records, so the client must be allowed to read these.
+// SaveSources returns a page of the sources of a partition, as far as the client may see them. Their hashes reveal
+// something about the records, so the client must be allowed to read the stream.
 func (c *Caller) SaveSources(ctx context.Context, stream uint64, partition uint32,
 	token string) (out SavedSources, err error) {
 	en := c.engine
@@ -95,7 +95,7 @@ func (c *Caller) SaveSources(ctx context.Context, stream uint64, partition uint3
 	}
 	hidden := func(k sources.Key) bool { return !k.IsImport() && !c.seesSource(state, k) }
 	var answer saveSourcesAnswer
-	for more := true; more && len(out.Page) == 0; more = answer.More { // skip the pages of which it may see nothing
+	for more := true; more && len(out.Page) == 0; more = answer.More { // skip pages that are entirely hidden
 		answer = saveSourcesAnswer{}
 		if err := en.replicas.AtLeader(ctx, st, partition, peer.AskSaveSources, r, &answer); err != nil {
 			return out, err
@@ -165,7 +165,7 @@ func (c *Caller) seesSource(state *catalog.State, k sources.Key) bool {
 	return scope.Authorize(c.MayUnaudited, k.Consumer, new(subjects.ToLook()), nil) == nil
 }
 
-// scopeOfSource returns the scope of a source's consumer, if the catalog has that.
+// scopeOfSource returns the scope of a source's consumer, if the catalog has that consumer.
 func scopeOfSource(state *catalog.State, k sources.Key) (_ *scope.Consumer, known bool) {
 	input := state.Stream(k.Stream)
 	if input == nil {

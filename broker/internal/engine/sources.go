@@ -33,7 +33,7 @@ const (
 
 // namedSources has a producer's decisions about the sources that its client has named.
 type namedSources struct {
-	// allowed holds for this catalog and these ACLs.
+	// allowed is valid for this state of the catalog and these ACLs.
 	allowed map[wire.Source]sources.Ref
 	state   *catalog.State
 	rules   *access.Rules
@@ -44,8 +44,8 @@ type namedSources struct {
 	confirmed  chan error           // gets the result of that
 }
 
-// sourcesOf returns Batch.Sources for a batch with these conditions, which is valid until the next use of w. It ignores
-// a consumer that does not exist, because the source has ended with it.
+// sourcesOf returns Batch.Sources for a batch with these conditions. The result is valid until the next use of w. It has
+// a zero Ref for a consumer that does not exist, because the source has ended with the consumer.
 func (p *Producer) sourcesOf(w *Workspace, c *wire.Conditions) ([]sources.Ref, error) {
 	state := p.engine.Catalog.State()
 	if c == nil || len(c.Sources) == 0 || !HasSources(state) {
@@ -144,7 +144,7 @@ func (p *Producer) awaitCatalog(s wire.Source) error {
 			named.unknown = make(map[wire.Source]bool)
 		}
 		named.unknown[named.confirming] = err == nil
-		// The caller has read the catalog before it had caught up, so the next attempt decides.
+		// The caller read its state of the catalog before the node had caught up, so the next attempt decides.
 	default:
 		if named.confirmed == nil {
 			confirmed := make(chan error, 1)
@@ -204,8 +204,9 @@ func (c *Caller) Import(ctx context.Context, m *wire.Import) (answer wire.Import
 	return answer, err
 }
 
-// refuseLostImport returns an error if corruption has destroyed records between those of an import, because the
-// partition cannot tell which sequences they had. A recovery needs no such check: it loses the progress with the records.
+// refuseLostImport returns an error if corruption has destroyed records within the offsets of an import, because the
+// partition cannot tell which sequences they had. A recovery needs no such check: it loses the import's progress
+// together with the records.
 func refuseLostImport(st *catalog.Stream, partition uint32, span offsets.Range) error {
 	for _, l := range st.Partitions[partition].Losses {
 		if !l.Skipped() && max(l.Start, span.Start) < min(l.End, span.End) {
@@ -218,7 +219,7 @@ func refuseLostImport(st *catalog.Stream, partition uint32, span offsets.Range) 
 }
 
 // importKey returns the key of an import in a stream, or an error if the client may not name it. Like an id, an import
-// counts for its subject, so that a client cannot disturb those of subjects that it may not publish.
+// is scoped to its subject, so that a client cannot disturb the imports of subjects that it may not publish.
 func (c *Caller) importKey(st *catalog.Stream, s wire.Source) (sources.Key, error) {
 	if err := c.May(auth.Publish, "", s.Subject); err != nil {
 		return sources.Key{}, err

@@ -32,7 +32,7 @@ func (keys unfinishedKeys) add(all iter.Seq[sources.Summary]) {
 	}
 }
 
-// unfinishedAnswer has what the partitions of a stream that one node leads know of unfinished work.
+// unfinishedAnswer has the partitions of a stream that one node leads, and their sources with pins.
 type unfinishedAnswer struct {
 	Partitions []uint32
 	Sources    []sources.Key

@@ -71,7 +71,7 @@ const (
 	AskRestoreConsumer Question = 28 // a partition and a consumer; why it was refused, or null
 )
 
-// The questions for copies of sources, and for the preview of more partitions.
+// The questions for the sources in backups, and for the preview of adding partitions.
 const (
 	AskHoldSources    Question = 130 // consume.SourceHold; at its end, whether the node has kept it
 	AskSaveSources    Question = 131 // a partition and a cursor; its sources after that

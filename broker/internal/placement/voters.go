@@ -24,8 +24,8 @@ const (
 	membersParallel = 4
 	// catchUpPause is how long the node waits before it returns to partitions with unfinished work.
 	catchUpPause = 100 * time.Millisecond
-	// After a check of all partitions, the node ignores Wake for restStep per partitionsPerRest of them. Each new stream
-	// calls Wake, so without that rest, creating streams would take quadratic time.
+	// After a check of all partitions, the node defers Wake by restStep for each partitionsPerRest partitions.
+	// Each new stream calls Wake, so without that delay, creating streams would take quadratic time.
 	restStep          = 10 * time.Millisecond
 	partitionsPerRest = 200
 )

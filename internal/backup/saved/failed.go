@@ -11,7 +11,7 @@ import (
 // NeedsFailedJobs reports whether only a cluster that keeps failed jobs can store the consumer.
 func (c *Consumer) NeedsFailedJobs() bool { return len(c.Failed) > 0 || c.Config.DiscardFailed }
 
-// Ended returns the offsets that are done, and are no failed jobs.
+// Ended returns the offsets that are done, without the failed jobs.
 func (p *Progress) Ended() offsets.Set {
 	done := setOf(slices.Concat([]consumers.Range{{End: p.Floor}}, p.Done))
 	return done.Without(setOf(p.Failed))

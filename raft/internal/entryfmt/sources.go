@@ -2,8 +2,8 @@ package entryfmt
 
 import "encoding/binary"
 
-// sourcesFixedBytes is what an entry of KindSources has after its ids, apart from the marks: the window, and the size of
-// the marks.
+// sourcesFixedBytes is the size of the two fields that end an entry of KindSources: the size of the marks, and the
+// window.
 const sourcesFixedBytes = 8 + 4
 
 // AppendMarks ends an entry of KindSources, after its ids. window may be 0. appendMarks appends the marks.

@@ -78,7 +78,7 @@ type ConsumerState struct {
 	Lost          uint64        `json:",omitzero"`  // unfinished records that retention has deleted
 	Failed        uint64        `json:",omitzero"`  // the failed jobs of a queue
 	CanKeepFailed bool          `json:",omitzero"`  // see adminv1.QueueSettings
-	FullOfFailed  bool          `json:",omitzero"`  // it is Full because of them
+	FullOfFailed  bool          `json:",omitzero"`  // it is Full because of its failed jobs
 	Full          bool          `json:",omitzero"`  // a queue takes no later records until some are finished
 
 	// The fields below are those of adminv1.ConsumerPartition.
@@ -98,8 +98,8 @@ type ConsumerState struct {
 
 	DeliverTo string `json:",omitempty"` // the subject of a push consumer
 
-	// Others has the totals of further partitions of the stream, in which the consumer has not moved. Only an answer
-	// about all consumers has it, and only if it would be too long otherwise.
+	// Others has the totals of the stream's other partitions in which the consumer has not moved. It is set only in an
+	// answer about all consumers that would be too long with a state for each partition.
 	Others OtherPartitions `json:",omitzero"`
 
 	// Readers says that some Members are in a Kafka group. For its meaning without Members, see Unwatched.

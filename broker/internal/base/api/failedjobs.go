@@ -70,7 +70,7 @@ func (s *JobSelection) Reaches(stream string, partition uint32) bool {
 // JobAction is what a JobsRequest does with the jobs that it selects.
 type JobAction string
 
-// These are the actions. Dead letters can only be listed and counted; see Redrive for the rest.
+// These are the actions. A JobsRequest only lists and counts dead letters; a Redrive redrives or discards them.
 const (
 	ListJobs    JobAction = "list"
 	CountJobs   JobAction = "count"
@@ -115,7 +115,7 @@ type Redrive struct {
 
 	// Origins has the IDs of the streams in which the redrive may reopen the original records, by their names.
 	Origins map[string]uint64 `json:",omitempty"`
-	// SparesOrphans leaves a letter alone if its record cannot be reopened. Otherwise the redrive publishes it.
+	// SparesOrphans skips a letter whose record cannot be reopened. Without it, the redrive publishes that letter.
 	SparesOrphans bool `json:",omitempty"`
 	Discard       bool `json:",omitempty"` // only mark the letters, so that no redrive takes them
 }
@@ -141,7 +141,7 @@ type DeadLetters struct {
 	Count           uint64
 }
 
-// Add adds letters to those that differ only in their number.
+// Add adds more to the item of Letters that differs from it only in Count, or appends a new item.
 func (r *Redriven) Add(more DeadLetters) {
 	kind := more
 	kind.Count = 0

@@ -54,7 +54,7 @@ func DefaultMemoryLimit(available int64) int64 { return int64(float64(available)
 // MaxPartitions is how many partitions a node with these settings has memory for.
 func MaxPartitions(c *Config) int { return int(c.MemoryLimit / partitionCost) }
 
-// MaxConsumerStates is for how many pairs of a consumer and a replica a node with these settings has memory.
+// MaxConsumerStates returns how many pairs of a consumer and a replica fit in the memory of a node with these settings.
 func MaxConsumerStates(c *Config) int64 { return c.MemoryLimit / consumerStateCost }
 
 func connectionBytes(tls bool) int64 {

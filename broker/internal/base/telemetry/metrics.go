@@ -128,7 +128,7 @@ type Backlog struct {
 	Stream, Consumer string
 	Records          uint64
 	Failed           uint64 // the failed jobs of a queue, which are not in Records
-	Oldest           int64  // when the node received the oldest of them, plus OldestDelay, Unix ms; 0: not known, or there is none
+	Oldest           int64  // when the node received the oldest of Records, plus OldestDelay, Unix ms; 0: none or unknown
 	OldestDelay      int64  // the delay of that record in a queue, ms
 }
 

@@ -25,7 +25,7 @@ var neededFeatures = [...][]wire.Features{
 	wire.OpConsumed: {wire.FeatureConsumers},
 }
 
-// mayGet reports whether the protocol version and the features of the session have the op and the version of a frame.
+// mayGet reports whether the session's protocol version and features allow the client to send a frame's op and version.
 func (s *session) mayGet(f wire.Frame) bool {
 	const publishWithSources = 3
 	switch {

@@ -26,11 +26,11 @@ const (
 	importedBytes = 16
 	// importedPage is how many messages one GetImportResponse lists, at most.
 	importedPage = 1024
-	// maxFinishing is for how many partitions a FinishImport waits at once.
+	// maxFinishing is how many partitions a FinishImport asks at once.
 	maxFinishing = 16
 )
 
-// importOf converts the value of a field.
+// importOf validates and converts an import. field is its path in the request, for errors.
 func importOf(field string, m *logv1.Import) (wire.Source, error) {
 	if m.GetName() == "" {
 		return wire.Source{}, calls.BadField(field+".name", "an import needs a name")
@@ -184,7 +184,7 @@ func (s *Service) FinishImport(ctx context.Context, r *logv1.FinishImportRequest
 	return out, nil
 }
 
-// finish offers a progress to all partitions, and returns that which each has then.
+// finish sends the progress to all partitions, and returns the progress that each has afterwards.
 func (c *importCall) finish(ctx context.Context, progress client.ImportProgress) ([]client.ImportProgress, error) {
 	stored := make([]client.ImportProgress, c.stream.Partitions())
 	group, ctx := errgroup.WithContext(ctx)

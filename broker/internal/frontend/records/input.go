@@ -15,8 +15,8 @@ import (
 //
 //	Version u8 | Stream | Partition | Generation | Offset | Stored | Consumer | CRC u32
 //
-// Version is 1, the numbers are uvarints, and the name of the consumer extends to the little-endian CRC-32C. That covers
-// the id of the cluster and all bytes before it, because the same numbers mean other records in another cluster.
+// Version is 1, the numbers are uvarints, and the name of the consumer extends to the little-endian CRC-32C. The CRC
+// covers the id of the cluster and all preceding bytes, because the same numbers mean other records in another cluster.
 //
 // An input is no credential. The partition of a result checks that its publisher may use the consumer.
 const (

@@ -11,7 +11,7 @@ import (
 )
 
 // keepRunning runs an application on its own host until ctx ends. Whenever run returns, the process crashes: its client
-// says no more. It starts again after a while.
+// sends nothing more. The application starts again after a while.
 func (r *trial) keepRunning(ctx context.Context, run func(context.Context, *client.Client)) {
 	index, host := len(r.clients), r.newHost()
 	go func() {
@@ -34,5 +34,5 @@ func (r *trial) keepRunning(ctx context.Context, run func(context.Context, *clie
 	}()
 }
 
-// sometimes decides whether an application makes trouble: in one of n calls, while the load continues.
+// sometimes decides whether an application misbehaves: in one of n calls, while the load continues.
 func (r *trial) sometimes(n int) bool { return !r.careful && r.load.Err() == nil && rand.N(n) == 0 }

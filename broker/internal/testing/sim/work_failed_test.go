@@ -36,8 +36,9 @@ type modelJob struct {
 	mayBeGone bool // a call to discard it has begun
 }
 
-// failedWork checks that a job that is rejected or has used up its deliveries stays failed, is no lag and blocks no key.
-// Only a redrive delivers it again, only to its queue, and never after a discard. A failed job repeats no result.
+// failedWork checks that a job that is rejected or has used up its deliveries stays failed, does not count as lag, and
+// blocks no key. Only a redrive delivers it again, only to its queue, and never after a discard. A failed job repeats no
+// result.
 func (r *trial) failedWork() {
 	queue := admin.Consumer{Name: "mail", Queue: true, AckWait: forwardWait, MaxDeliveries: 3,
 		Backoff: []time.Duration{50 * time.Millisecond}}

@@ -97,7 +97,7 @@ func (im *importing) resume(ctx context.Context, c *client.Client) (next uint64)
 	return next - min(next, pick[uint64](0, 10))
 }
 
-// checkProgress checks the answer to a call. The partition had confirmed least before the call.
+// checkProgress checks the answer to a call. least is the progress that the partition had confirmed before the call.
 func (im *importing) checkProgress(p uint32, got client.ImportProgress, least uint64) {
 	if got.Finished < least || got.Finished > im.finished || string(got.Digest) != digestOf(got.Finished) {
 		im.fail("import", "imported/%d is finished below %d with the digest %q, want %d to %d",

@@ -194,7 +194,7 @@ func (p *planner) changeConsumer(old *adminv1.Consumer, c Consumer) Step {
 			p.refuse(step.Thing, "cannot change %s from %s to %s: that needs data format 21, "+
 				"which `tidewire cluster upgrade` begins, "+
 				"and a consumer that no NATS or Kafka client has created", d.Key, d.From, d.To)
-		case d.Key == "discard_failed": // only then, because a node of 0.3.0 refuses the path
+		case d.Key == "discard_failed": // in the mask only if it changes, because a node of 0.3.0 refuses the path
 			step.Mask = append(step.Mask, d.Key)
 		case addsFilters:
 			step.Mask = append(step.Mask, "filters")

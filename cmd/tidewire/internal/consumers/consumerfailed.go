@@ -109,7 +109,7 @@ func askFailed(ctx context.Context, cn *cli.Connection,
 	return got, err
 }
 
-// listFailed returns the first jobs that a request selects, at most so many.
+// listFailed returns the first jobs that a request selects, up to the limit most.
 func listFailed(ctx context.Context, cn *cli.Connection, r *adminv1.ListFailedJobsRequest, most uint64) (failedJSON, error) {
 	out := failedJSON{Jobs: []failedJobJSON{}}
 	for more := true; more && !out.More; more = r.PageToken != "" {
@@ -185,7 +185,7 @@ type letterCountJSON struct {
 const countTime = 2 * time.Second
 
 // countLetters counts the dead letters of a queue. It returns nil if the user may not read them, or if the cluster
-// cannot count them: the rest of consumer show is useful without.
+// cannot count them: the rest of consumer show is useful without the count.
 func countLetters(ctx context.Context, cn *cli.Connection, queue string) *letterCountJSON {
 	count := &letterCountJSON{AtLeast: true}
 	r := &adminv1.ListFailedJobsRequest{Consumer: queue, CountOnly: true}

@@ -127,7 +127,7 @@ func (r *redrive) ask(ctx context.Context, request *adminv1.RedriveConsumerReque
 	return got, err
 }
 
-// preview finds out what there is.
+// preview counts the selected jobs, and finds the other consumers that a republished letter would reach.
 func (r *redrive) preview(ctx context.Context) error {
 	for token := ""; ; {
 		got, err := r.ask(ctx, &adminv1.RedriveConsumerRequest{ValidateOnly: true, PageToken: token})
@@ -182,7 +182,7 @@ func (r *redrive) spared() uint64 {
 	return r.found.orphans
 }
 
-// others says who gets the letters that are published again.
+// others names the other readers that get the letters which are published again.
 func (r *redrive) others() string {
 	var parts []string
 	if len(r.out.Others) > 0 {

@@ -38,7 +38,7 @@ func (j *jobFlags) add(c *cobra.Command, countUsage string) {
 	f.Uint64Var(&j.most, "count", 0, countUsage)
 }
 
-// check returns a usage error if a flag is not valid. An empty value is one, because it would select all jobs.
+// check returns a usage error if a flag is not valid. An empty --key is not, because it would select all jobs.
 func (j *jobFlags) check(a *cli.App, c *cobra.Command) error {
 	f := c.Flags()
 	if j.subject != "" {
@@ -69,7 +69,7 @@ func (j *jobFlags) selectsRecords() bool {
 	return j.key != "" || j.stream != "" || j.partition != nil || j.offset != nil
 }
 
-// limit returns how many of so many jobs --count allows.
+// limit caps a number of jobs at --count.
 func (j *jobFlags) limit(jobs uint64) uint64 { return min(jobs, cmp.Or(j.most, jobs)) }
 
 type deadLettersJSON struct {
@@ -118,7 +118,7 @@ func (g *jobGroups) sorted() []deadLettersJSON {
 	return all
 }
 
-// plural names so many of the jobs.
+// plural returns n with the noun that fits the jobs: failed jobs, dead letters, or jobs if there are both.
 func (g *jobGroups) plural(n uint64) string {
 	switch {
 	case g.letters == 0:
@@ -129,7 +129,7 @@ func (g *jobGroups) plural(n uint64) string {
 	return prose.Plural(n, "job")
 }
 
-// done says that so many of the jobs were redriven, or discarded.
+// done returns a phrase such as "2 failed jobs were redriven".
 func (g *jobGroups) done(n uint64, verb string) string {
 	if n == 1 {
 		return g.plural(n) + " was " + verb

@@ -21,7 +21,7 @@ import (
 func lacksSources(err error) bool { return status.Code(err) == codes.Unimplemented }
 
 // holdSources makes the cluster remember the results of the jobs that finish while a backup saves the consumers and the
-// sources. streams has the values of --stream. Without an error, the caller must call end, and may do so again.
+// sources. streams has the values of --stream. Unless it fails, the caller must call end, which is idempotent.
 func holdSources(ctx context.Context, cn *cli.Connection, streams []string, note func(string)) (end func(), err error) {
 	id := rand.Text()
 	send := func(end bool) (broken bool, err error) {

@@ -15,7 +15,7 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// clusterAdmin keeps one connection to the admin API for many calls, and moves to another node if that fails.
+// clusterAdmin keeps one connection to the admin API for many calls, and moves to another node if it fails.
 type clusterAdmin struct {
 	cn *cli.Connection
 
@@ -28,7 +28,7 @@ type clusterAdmin struct {
 }
 
 const (
-	// restoreRetryTime is how long the cluster may refuse records before the command gives up.
+	// restoreRetryTime is how long withRetry repeats a call that the cluster refuses.
 	restoreRetryTime = time.Minute
 	restoreTimeout   = 30 * time.Second
 )

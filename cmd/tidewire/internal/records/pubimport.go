@@ -19,7 +19,8 @@ type importRun = imports.Run[client.ImportStream]
 
 // startImport begins the import of the lines that f reads.
 func (v *pub) startImport(f *feeder) *importRun {
-	// Clusters store hashes of this text. It lacks --header, --ttl and --delay, which a script may compute for each run.
+	// Clusters store hashes of this text, so its format must not change. It lacks --header, --ttl and --delay, which a
+	// script may compute for each run.
 	flags := fmt.Sprintf("%t %q %q %t", v.fromJSON, v.subject, v.key, v.spread)
 	if f.fromFlags.Placement == client.ToPartition(v.partition.number) {
 		flags += fmt.Sprintf(" %d", v.partition.number)

@@ -167,7 +167,7 @@ func (v *pub) flush(ctx context.Context, cl *client.Client) error {
 	flushCtx, stop := v.flushContext(ctx)
 	err := cl.Flush(flushCtx)
 	stop()
-	if errors.Is(err, client.ErrSourceFinished) { // no failure; the tracker has any other
+	if errors.Is(err, client.ErrSourceFinished) { // another run has stored the line; the tracker has any other error
 		return nil
 	}
 	cause := context.Cause(ctx)

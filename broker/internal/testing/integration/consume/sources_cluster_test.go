@@ -15,7 +15,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// halfBeforeFinished leaves the job stuck with one stored result, and a later job finished and released.
+// halfBeforeFinished leaves one job unfinished with one stored result. It finishes a later job, whose pin is released.
 func (b *books) halfBeforeFinished() (stuck, finished client.Delivery) {
 	b.add("", "stuck", 0)
 	b.add("", "finished", 0)

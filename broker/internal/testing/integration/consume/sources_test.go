@@ -83,7 +83,7 @@ func entries(values ...string) (all []client.Message) {
 // refusedEntry is a result that no partition stores.
 var refusedEntry = client.Message{Subject: "ledger", Delay: time.Hour, TTL: time.Minute}
 
-// half stores the first result of a job, as a worker does that is killed then.
+// half stores only the first result of a job, like a worker that is killed between two results.
 func (b *books) half(d client.Delivery, value string) {
 	b.t.Helper()
 	if err := d.Forward(b.ctx, entries(value)[0], refusedEntry); !errors.Is(err, client.ErrLimit) {
@@ -280,7 +280,7 @@ func TestForwardOfFailedJob(t *testing.T) {
 	b.awaitPins(1, 0)
 }
 
-// The queue has finished a dead letter, and the ledger knows that. Its results are not late all the same.
+// The queue has finished a dead letter, and the ledger knows that. After a redrive, its results still are not late.
 func TestForwardOfDeadLetter(t *testing.T) {
 	b := startBooks(t)
 	CreateOn(t, b.node, catalog.StreamSpec{Name: "dead"})
