@@ -131,6 +131,55 @@ func TestImportAfterDeniedLine(t *testing.T) {
 	c.hasLines("s.>", numberedLines("%d", 30))
 }
 
+// Line 2 of both inputs has the same subject, and so the same id.
+func TestImportWithAndWithoutSubject(t *testing.T) {
+	c := startImportNode(t, broker.Config{})
+	many := `{"subject":"s.b","value":"x"}` + "\n" + `{"subject":"s.a","value":"y"}`
+	c.imports("a\nb\n", "s.a --id night", 2, 0, 0)
+	c.typing(many).fails(problem.ExitError, strings.Fields("pub --from-json --id night"), "TW-6093", "nothing was stored")
+	c.imports(many, "--from-json --id day", 2, 0, 0)
+	c.typing("c\nd\n").fails(problem.ExitError, strings.Fields("pub s.a --id day"), "TW-6093", "nothing was stored")
+	c.hasLines("s.>", "a\nb\nx\ny\n")
+}
+
+// tenant lets clients publish only s.a and s.b, and read only s.a.
+type tenant struct{}
+
+func (tenant) Authorize(id *broker.Identity, action broker.Action, resource []byte) error {
+	subject := string(resource)
+	if action == auth.Publish && subject != "s.a" && subject != "s.b" || action == auth.Read && subject != "s.a" {
+		return broker.ErrDenied
+	}
+	return auth.AllowClients{}.Authorize(id, action, resource)
+}
+
+func TestImportWithoutClaim(t *testing.T) {
+	c := startImportNode(t, broker.Config{Authorizer: tenant{}})
+	many := `{"subject":"s.b","value":"x"}` + "\n" + `{"subject":"s.a","value":"y"}`
+	c.imports(many, "--from-json --id day", 2, 0, 0)
+	for range 2 { // no checkpoint covers the line
+		c.typing("c\nd\n").fails(problem.ExitError, strings.Fields("pub s.a --id day"), "TW-6093", "line 2 differs")
+	}
+	c.imports("a\nb\n", "s.a --id night", 2, 0, 0)
+	c.typing(many).fails(problem.ExitError, strings.Fields("pub --from-json --id night"), "TW-6093", "may belong", "line 2")
+	c.hasLines("s.a", "y\nc\na\nb\n")
+}
+
+// The first runs store only ids, as 0.3.0 does.
+func TestImportContinuesLinesWithIDs(t *testing.T) {
+	c := startImportNode(t, broker.Config{})
+	withIDs := `{"subject":"s","id":"ID-%[1]d","key":"%[1]d","value":"%[1]d"}`
+	for _, id := range []string{"same", "other"} {
+		c.typing(numberedLines(strings.Replace(withIDs, "ID", id, 1), 200)).ok("pub", "--from-json")
+	}
+	input := numberedLines(`{"subject":"s","key":"%[1]d","value":"%[1]d"}`, 300)
+	c.imports(input, "--from-json --id same", 300, 200, 0)
+	c.imports(input, "--from-json --id same", 300, 300, 300)
+	other := strings.Replace(input, `"value":"2"`, `"value":"two"`, 1)
+	c.typing(other).fails(problem.ExitError, strings.Fields("pub --from-json --id other"), "line 2 differs", "nothing was stored")
+	c.hasLines("s", numberedLines("%d", 200)+numberedLines("%d", 300))
+}
+
 func TestImportHasOnlyIDsInOldFormat(t *testing.T) {
 	c := startImportNode(t, broker.Config{MaxFormat: 21})
 	if r := c.typing("a\nb\n").run("pub", "s", "--id", "night"); r.code != 0 || !strings.Contains(r.err, "does not remember imports") {

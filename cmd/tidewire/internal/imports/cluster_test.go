@@ -134,13 +134,14 @@ func (s *fakeStream) Finish(
 	return now, err
 }
 
-func (s *fakeStream) store(number uint32, o client.Origin, text string) error {
-	return s.write(func() error {
+func (s *fakeStream) store(number uint32, o client.Origin, text string) (duplicate bool, err error) {
+	err = s.write(func() error {
 		s.sent++
 		p := s.partitions[number]
 		ref := sources.Ref{Key: keyOf(o.Source)}
 		switch verdict, _ := p.table.Check(&ref, o.Sequence, o.Tag); {
 		case verdict == sources.Stored:
+			duplicate = true
 			return nil
 		case verdict == sources.Finished:
 			return client.ErrSourceFinished
@@ -157,6 +158,7 @@ func (s *fakeStream) store(number uint32, o client.Origin, text string) error {
 		}
 		return nil
 	})
+	return duplicate, err
 }
 
 // has fails unless the cluster has exactly these lines, each once.
@@ -198,22 +200,30 @@ func (c *command) Stream(_ context.Context, subject string) (*fakeStream, error)
 	return c.streams[name], nil
 }
 
-func (c *command) Parse(_ int, text []byte) (*client.Message, error) {
+func (c *command) Parse(number int, text []byte) (*client.Message, error) {
 	fields := strings.Fields(string(text))
-	c.message = client.Message{Subject: fields[0], Key: []byte(fields[1])}
+	c.message = client.Message{Subject: fields[0], Key: []byte(fields[1]), ID: LineID("id", number)}
 	return &c.message, nil
 }
 
 func (c *command) Send(_ context.Context, to *fakeStream, number uint32, line Line, ticket Ticket) error {
 	origin := *line.Message.Origin
 	text := string(line.Text)
-	arrive := func() { c.run.Answer(ticket, to.store(number, origin, text)) }
+	arrive := func() {
+		duplicate, err := to.store(number, origin, text)
+		c.run.Answer(ticket, client.Ack{Duplicate: duplicate}, err)
+	}
 	if c.holds != nil && c.holds(line) {
 		c.held = append(c.held, arrive)
 	} else {
 		arrive()
 	}
 	return nil
+}
+
+// Fetch is refused: a run needs it only for the ids, which this cluster lacks.
+func (c *command) Fetch(context.Context, *fakeStream, uint32, uint64) ([]client.Record, error) {
+	return nil, client.ErrDenied
 }
 
 func (c *command) Skip(Line) {}

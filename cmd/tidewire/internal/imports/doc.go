@@ -13,6 +13,8 @@
 // A checkpoint never passes a line without an ack, in any partition (ledger.go). So no hash covers a refused line, and
 // the user may correct it.
 //
+// A duplicate by its message id alone may be a line of another input, so the run compares it (duplicates.go).
+//
 // The partition of a line depends on how many the stream had when the import reached that line. Checkpoints and pins
 // have that number, so a line keeps its partition when the stream gets more.
 //

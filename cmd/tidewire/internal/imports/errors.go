@@ -45,3 +45,15 @@ func (e *ConflictError) Error() string {
 	}
 	return fmt.Sprintf("line %s differs from the one that is stored with this id", line)
 }
+
+var errDeleted = errors.New("it is deleted")
+
+// UncheckedError says that the run cannot tell whether a line is stored: a record has its id, and cannot be read.
+type UncheckedError struct {
+	Line uint64
+	Err  error // why the record cannot be read
+}
+
+func (e *UncheckedError) Error() string {
+	return fmt.Sprintf("a stored record has the id of line %s, and cannot be compared with it: %v", prose.Count(e.Line), e.Err)
+}

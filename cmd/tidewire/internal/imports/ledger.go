@@ -17,6 +17,9 @@ type entry struct {
 	stream    *stream
 	partition uint32
 	state     state
+	numbered  bool   // its message has the id ID-N, and none of its own
+	content   uint64 // contentOf its message, if it is numbered
+	offset    uint64 // of the stored record, in the state duplicate
 }
 
 type state uint8
@@ -28,6 +31,10 @@ const (
 	// overtaken: the partition has a checkpoint of another run beyond the line. The line is stored only if that run has
 	// the same input.
 	overtaken
+	// covered: it was overtaken, and is stored as soon as the input has reached the horizon.
+	covered
+	// duplicate: the partition has a record with the id ID-N, which may be a line of another input.
+	duplicate
 )
 
 func (l *ledger) at(t Ticket) *entry { return &l.ring[int(t)&(len(l.ring)-1)] }

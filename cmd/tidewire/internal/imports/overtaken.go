@@ -5,7 +5,7 @@ import "context"
 // Two runs of one import can be active at the same time. A partition refuses a line that a checkpoint of the other run
 // covers, without comparing it. The run must then match that checkpoint before it takes the line for stored.
 
-// catchUpLocked reads the partitions again if another run has overtaken lines. Either these lines are stored
+// catchUpLocked reads the partitions again if lines are overtaken or duplicates. Either these lines are stored
 // afterwards, or the horizon is set.
 func (r *Run[S]) catchUpLocked(ctx context.Context) error {
 	if r.doubted == 0 {
@@ -23,6 +23,9 @@ func (r *Run[S]) catchUpLocked(ctx context.Context) error {
 		}
 		passed, err := st.plan.learn(has)
 		if err != nil {
+			return err
+		}
+		if err := r.checkDuplicatesLocked(ctx, st, has); err != nil {
 			return err
 		}
 		if err := r.checkOvertakenLocked(st, passed); err != nil {
@@ -52,6 +55,7 @@ func (r *Run[S]) checkOvertakenLocked(st *stream, passed []checkpoint) error {
 			return ErrOvertaken
 		}
 		covering[finished] = true
+		e.state = covered
 	}
 	for _, c := range passed {
 		if covering[c.line] && !r.ledger.has(c.mark) {
@@ -61,10 +65,10 @@ func (r *Run[S]) checkOvertakenLocked(st *stream, passed []checkpoint) error {
 	return nil
 }
 
-// trustLocked takes the overtaken lines for stored, after the input has matched their checkpoints.
+// trustLocked takes the covered lines for stored, after the input has matched their checkpoints.
 func (r *Run[S]) trustLocked() {
 	for t := r.ledger.start; t < r.ledger.end; t++ {
-		if e := r.ledger.at(t); e.state == overtaken {
+		if e := r.ledger.at(t); e.state == covered {
 			e.state = stored
 			r.doubted--
 		}

@@ -29,6 +29,8 @@ type Publisher[S Stream] interface {
 	Parse(number int, text []byte) (*client.Message, error)
 	// Send publishes a line to a partition. Unless it fails, Run.Answer must get the result.
 	Send(ctx context.Context, to S, partition uint32, line Line, ticket Ticket) error
+	// Fetch returns a page of the records of a partition, from an offset on.
+	Fetch(ctx context.Context, from S, partition uint32, offset uint64) ([]client.Record, error)
 	// Skip says that a line is stored already, provided that Run.Checked is true in the end.
 	Skip(line Line)
 }
@@ -79,7 +81,7 @@ type Run[S Stream] struct {
 	horizon uint64 // the input must match the partitions up to this line before a line is sent; 0: it has
 	checked uint64 // all lines up to this one are stored, or in the ledger
 	flying  int    // lines without an answer
-	doubted int    // lines in the state overtaken
+	doubted int    // lines in the state overtaken, covered or duplicate
 	failure error  // of the first line that has failed
 	taken   Ticket // the last round of checkpoints has taken the lines before it
 	saved   Ticket // the lines before it have their checkpoints
@@ -172,15 +174,19 @@ func (r *Run[S]) End(ctx context.Context) error {
 }
 
 // Answer takes the result of Publisher.Send. client.ErrSourceFinished is no failure: the run finds out what it means.
-func (r *Run[S]) Answer(t Ticket, err error) {
+func (r *Run[S]) Answer(t Ticket, ack client.Ack, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.answerLocked(t, err)
+	r.answerLocked(t, ack, err)
 }
 
-func (r *Run[S]) answerLocked(t Ticket, err error) {
+func (r *Run[S]) answerLocked(t Ticket, ack client.Ack, err error) {
 	r.flying--
 	switch e := r.ledger.at(t); {
+	case err == nil && ack.Duplicate && e.numbered:
+		e.state = duplicate
+		e.offset = ack.Offset
+		r.doubted++
 	case err == nil:
 		e.state = stored
 		r.advanceLocked()
@@ -267,7 +273,7 @@ func (r *Run[S]) open(ctx context.Context, to S, line Line) (*stream, error) {
 	if _, err := st.plan.learn(has); err != nil {
 		return nil, err
 	}
-	if r.options.ManySubjects && st.plan.reach == 0 {
+	if st.plan.reach == 0 {
 		if err := st.claim(ctx, &r.options, uint64(line.Number)); err != nil {
 			return nil, err
 		}
@@ -314,7 +320,7 @@ func (r *Run[S]) takeLocked(ctx context.Context, st *stream, at step, line Line)
 	if err := r.waitLocked(ctx, func() bool { return r.hasRoomLocked() || blocked() }); err != nil {
 		return err
 	}
-	if !r.hasRoomLocked() { // an overtaken line is at the front, and the plan is too far ahead to check it
+	if !r.hasRoomLocked() { // a doubted line is at the front, and the plan is too far ahead to check it
 		return ErrOvertaken
 	}
 	r.checked = at.line
@@ -328,6 +334,10 @@ func (r *Run[S]) takeLocked(ctx context.Context, st *stream, at step, line Line)
 		r.advanceLocked()
 		return nil
 	}
+	e.numbered = isLineID(line.Message.ID, r.options.ID, line.Number)
+	if e.numbered {
+		e.content = contentOf(line.Message.Key, line.Message.Value)
+	}
 	ticket := r.ledger.add(e)
 	r.flying++
 	r.origin = client.Origin{Source: st.source, Sequence: at.line, Tag: at.tag}
@@ -336,7 +346,7 @@ func (r *Run[S]) takeLocked(ctx context.Context, st *stream, at step, line Line)
 	err := r.publisher.Send(ctx, st.remote.(S), at.partition, line, ticket)
 	r.mu.Lock()
 	if err != nil {
-		r.answerLocked(ticket, err)
+		r.answerLocked(ticket, client.Ack{}, err)
 	}
 	return err
 }

@@ -267,6 +267,20 @@ func TestTwoRunsInTurns(t *testing.T) {
 	}
 }
 
+// Stream b sets a horizon while a line of stream a is overtaken. That horizon proves nothing about the line.
+func TestOvertakenBeforeAnotherStream(t *testing.T) {
+	c := newCluster(t, 1, "a", "b")
+	slow := c.start()
+	if err := slow.add([]string{"a k 1"}); err != nil {
+		t.Fatal(err)
+	}
+	c.pub([]string{"a k 1", "a k 2", "b k 3"})
+	err := slow.finish([]string{"a k other", "b k 3"})
+	if _, conflict := errors.AsType[*ConflictError](err); !conflict {
+		t.Fatal(err)
+	}
+}
+
 // The run cannot compare the other's checkpoints with the lines in its spool, so it must not report them as stored.
 func TestOvertakenInLongGap(t *testing.T) {
 	c := newCluster(t, 2, "a")
@@ -309,11 +323,13 @@ func TestLineWithoutAckStopsReading(t *testing.T) {
 
 func TestFailedCheckpointsEndRun(t *testing.T) {
 	c := newCluster(t, 1, "a")
-	c.finishErr = errRefused
 	run := c.start()
-	run.run.options.ManySubjects = false
 	lines := input(100, "a")
-	if err := run.finish(lines); !errors.Is(err, errRefused) {
+	if err := run.add(lines[:1]); err != nil {
+		t.Fatal(err)
+	}
+	c.finishErr = errRefused
+	if err := run.finish(lines[1:]); !errors.Is(err, errRefused) {
 		t.Fatal(err)
 	}
 	c.has(lines[:testLimits.window])

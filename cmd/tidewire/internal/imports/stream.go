@@ -74,9 +74,9 @@ func (s *stream) read(ctx context.Context, o *Options) ([]client.Imported, error
 	})
 }
 
-// claim reserves the id in the whole stream for inputs that begin with the subject of the source. line is the first
-// line. Without that, an input that begins with another subject would be another import. But its lines would have the
-// same ids, and a partition would take some for duplicates.
+// claim reserves the id in the whole stream: either for the inputs with one subject each, or for the inputs with many
+// that begin with the subject of the source. line is the first line. Without a claim, a run would notice another input
+// only at the first line whose id is taken, after it has stored the earlier ones.
 //
 // The claim is an import of its own in partition 0, whose subject depends only on the stream. A user who may not publish
 // that subject goes without.
@@ -96,7 +96,10 @@ func (s *stream) claim(ctx context.Context, o *Options, line uint64) error {
 		}
 	}
 	source := wire.Source{Import: wire.IDOf("claim " + o.ID), Subject: strings.Join(tokens, ".")}
-	owner := wire.IDOf(s.source.Subject)
+	var owner wire.ID
+	if o.ManySubjects {
+		owner = wire.IDOf(s.source.Subject)
+	}
 	return o.request(ctx, 1, func(ctx context.Context, _ int) error {
 		has, err := s.Finish(ctx, 0, source, client.ImportProgress{Finished: 1, Digest: owner[:]})
 		refusal, _ := errors.AsType[*client.Error](err)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
@@ -81,8 +80,7 @@ func (f *feeder) feed(ctx context.Context, in *cli.LineReader) error {
 func (f *feeder) Parse(number int, text []byte) (m *client.Message, err error) {
 	m = &f.message
 	if f.id != "" {
-		var digits [20]byte
-		f.fromFlags.ID = f.id + "-" + string(strconv.AppendInt(digits[:0], int64(number), 10))
+		f.fromFlags.ID = imports.LineID(f.id, number)
 	}
 	switch {
 	case f.events:

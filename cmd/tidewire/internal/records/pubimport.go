@@ -41,6 +41,21 @@ func (f *feeder) Send(
 	return f.handedOver(ctx, line, to.PublishAsync(ctx, partition, *line.Message, done))
 }
 
+// Fetch implements imports.Publisher.
+func (f *feeder) Fetch(
+	ctx context.Context, from client.ImportStream, partition uint32, offset uint64,
+) ([]client.Record, error) {
+	options := []client.FetchOption{client.FromOffset(offset), client.Linearizable()}
+	if f.fromFlags.Subject != "" { // the user may be allowed to read only this subject
+		options = append(options, client.Matching(f.fromFlags.Subject))
+	}
+	page, err := f.client.Fetch(ctx, from.Name(), partition, options...)
+	if err != nil {
+		return nil, err
+	}
+	return page.Records, nil
+}
+
 // Skip implements imports.Publisher.
 func (f *feeder) Skip(line imports.Line) { f.tracker.skip(len(line.Text), len(line.Message.Value)) }
 
@@ -98,23 +113,30 @@ func importFate(run *importRun, known *problem.Fate, err error) *problem.Fate {
 
 func isConflict(err error) bool {
 	_, differs := errors.AsType[*imports.ConflictError](err)
-	return differs || errors.Is(err, client.ErrSourceConflict) || errors.Is(err, imports.ErrUnreadable)
+	_, unchecked := errors.AsType[*imports.UncheckedError](err)
+	return differs || unchecked || errors.Is(err, client.ErrSourceConflict) || errors.Is(err, imports.ErrUnreadable)
 }
 
 // conflictProblem says that the id belongs to another input.
 func (v *pub) conflictProblem(err error, s pubSummary, sent bool) error {
 	p := &problem.Error{
-		ID:   explain.OtherInput,
-		What: fmt.Sprintf("the id %q belongs to another input: nothing was stored", v.id),
-		Err:  errors.New(err.Error()), // without the number of the node's error
+		ID:  explain.OtherInput,
+		Err: errors.New(err.Error()), // without the number of the node's error
 		Todo: "give each input its own --id, such as one with the date; " +
 			"to continue an import, use its input and its SUBJECT, --key, --partition or --spread",
 	}
 	if errors.Is(err, client.ErrSourceConflict) {
 		p.Err = errors.New("another run with this id has stored other lines at the same time")
 	}
+	belongs := "belongs"
+	if _, unchecked := errors.AsType[*imports.UncheckedError](err); unchecked {
+		belongs = "may belong"
+		p.Todo = "if it is the same input, run the command with the permission to read its records, " +
+			"or publish the missing lines with another --id; otherwise " + p.Todo
+	}
+	p.What = fmt.Sprintf("the id %q %s to another input: nothing was stored", v.id, belongs)
 	if sent {
-		p.What = fmt.Sprintf("the id %q belongs to another input: not every line was stored", v.id)
+		p.What = fmt.Sprintf("the id %q %s to another input: not every line was stored", v.id, belongs)
 		p.Todo = fmt.Sprintf("look with `tidewire sub`: this run has stored at least %s; then %s",
 			prose.Plural(s.Records-s.Duplicates, "record"), p.Todo)
 	}

@@ -21,9 +21,9 @@ import (
 // tracker follows the records of `tidewire pub` from their hand-over to the client until their ack. It collects
 // statistics, and after a failure it can say which input lines are stored.
 type tracker struct {
-	timeout   time.Duration               // for an ack
-	throttled func() error                // Client.Throttled, if the timeout pauses during throttling; else nil
-	answered  func(imports.Ticket, error) // gets the result of each line with a ticket
+	timeout   time.Duration                           // for an ack
+	throttled func() error                            // Client.Throttled, if the timeout pauses during throttling; else nil
+	answered  func(imports.Ticket, client.Ack, error) // gets the result of each line with a ticket
 	began     time.Time
 	freeList  []*inFlight // only the publishing goroutine uses it, without the lock
 
@@ -97,7 +97,7 @@ func (t *tracker) handOver(
 			ticket := f.ticket // done lets another line use f
 			t.done(f, ack, err, cancel)
 			if ticket != noTicket {
-				t.answered(ticket, err)
+				t.answered(ticket, ack, err)
 			}
 		}
 	}
