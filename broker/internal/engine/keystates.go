@@ -123,8 +123,8 @@ func readAt[T any](ctx context.Context, p *replica.Partition, wanted map[uint64]
 	defer reader.Close()
 	for _, at := range slices.Sorted(maps.Keys(wanted)) {
 		reader.Seek(max(at, reader.Position()))
-		// One read returns a whole entry, which can cover several wanted offsets. Those are then behind the reader, and
-		// are skipped here.
+		// One read returns a whole entry, which can cover several wanted offsets. The reader has then passed them, so
+		// they are skipped here.
 		for reader.Position() == at && at < high && ctx.Err() == nil {
 			chunk, err := reader.Next(high, 1)
 			if gap := replica.AsReadError(err); gap.Final() {
