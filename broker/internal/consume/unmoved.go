@@ -182,10 +182,17 @@ func (p *Partition) storeStart() {
 			used[upTo] = true
 		}
 	}
+	table := p.catalogSync.seen.table
+	if p.catalogSync.seen.derives { // an import may yet bring back consumers that the catalog has lost
+		for since := range table.LastLost {
+			_, upTo := p.state.Start(since)
+			used[upTo] = true
+		}
+	}
 	var out consumers.Commands
 	if uncovered := used[0]; uncovered {
-		unused := slices.DeleteFunc(p.state.Starts(), func(upTo uint64) bool { return used[upTo] })
-		out.Start(p.catalogSync.seen.table.Last, p.part.Start(), unused)
+		unused := slices.DeleteFunc(p.state.Starts(), func(upTo uint64) bool { return used[upTo] || table.Lost(upTo) })
+		out.Start(table.Last, p.part.Start(), unused)
 	}
 	p.mu.Unlock()
 	for _, entry := range out.Entries() {

@@ -17,8 +17,10 @@ func (c *Consumer) Since(stream uint64) uint64 { return cmp.Or(c.Arrivals[stream
 func (t *Table) arrivalsOf(c *Consumer, streams iter.Seq[Stream]) (arrivals map[uint64]uint64) {
 	old := t.Owner(c.Name, c.ID)
 	switch {
-	case old == nil:
-		return nil
+	case old == nil: // an import keeps the numbers of a consumer that the catalog has lost
+		arrivals = maps.Clone(c.Arrivals)
+		maps.DeleteFunc(arrivals, func(_, since uint64) bool { return !t.Lost(since) })
+		return arrivals
 	case slices.Equal(old.Config.Filters, c.Config.Filters) && slices.Equal(old.Without, c.Without) &&
 		slices.Equal(old.Merged, c.Merged):
 		return old.Arrivals

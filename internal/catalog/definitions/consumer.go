@@ -34,6 +34,7 @@ type Consumer struct {
 	Differed string   `json:"differed,omitempty"` // how the copies from which it was imported differed, in words
 
 	// Arrivals has the streams that it began to read after its creation, with the number of that change; see Since.
+	// If an import has replaced a consumer that the catalog had lost, it has the ID of that one for each stream.
 	Arrivals map[uint64]uint64 `json:"arrivals,omitempty"`
 
 	// Awaits lists the streams that it reads, and that could not report their copies of it when it was imported.

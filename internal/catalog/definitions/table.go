@@ -80,6 +80,15 @@ func (t *Table) Lost(number uint64) bool {
 	return slices.ContainsFunc(t.Skipped, func(last uint64) bool { return number > last && number <= last+skipMargin })
 }
 
+// LastLost yields the highest lost number of each recovery.
+func (t *Table) LastLost(yield func(uint64) bool) {
+	for _, last := range t.Skipped {
+		if !yield(last + skipMargin) {
+			return
+		}
+	}
+}
+
 // Deleted reports whether a consumer has existed, and is deleted or expired.
 func (t *Table) Deleted(name string, id uint64) bool {
 	return id != 0 && id <= t.Last && !t.Lost(id) && t.Owner(name, id) == nil

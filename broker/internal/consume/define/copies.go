@@ -53,6 +53,10 @@ func fromCopies(state *catalog.State, name string, copies []streamCopies,
 			c.Restored = false
 		}
 
+		if state.DerivesConsumers() {
+			keepLostArrival(state.Consumers, c, inStream)
+		}
+
 		// Partitions without a copy begin at the time at which the others began.
 		somePartitionsLackIt := len(inStream.views) < len(inStream.stream.Partitions)
 		if since := earliestSince(inStream.views); since != 0 && somePartitionsLackIt {
@@ -79,6 +83,21 @@ func fromCopies(state *catalog.State, name string, copies []streamCopies,
 		return assignStreams(state, imported, owners)
 	}
 	return imported
+}
+
+// keepLostArrival makes c read a stream since the creation of the consumer that the catalog has lost, if the copies are
+// of such a one. So it learns of the records that were deleted since then in the partitions without a copy.
+func keepLostArrival(table *definitions.Table, c *definitions.Consumer, copies streamCopies) {
+	for _, v := range copies.views {
+		since, known := c.Arrivals[copies.stream.ID]
+		if !table.Lost(v.Definition) || (known && since < v.Definition) {
+			continue
+		}
+		if c.Arrivals == nil {
+			c.Arrivals = make(map[uint64]uint64)
+		}
+		c.Arrivals[copies.stream.ID] = v.Definition
+	}
 }
 
 // consumerToUpdate returns the consumer of the catalog that the import only has to update with the settings of c. That

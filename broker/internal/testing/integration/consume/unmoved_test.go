@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -185,6 +187,34 @@ func TestUnmovedConsumersKeepTheirLosses(t *testing.T) {
 		break
 	}
 	s.wantStored("billing", "late")
+}
+
+func TestUnmovedConsumerKeepsItsLossAfterOlderCatalog(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	catalogDir := filepath.Join(dir, "catalog")
+	older := filepath.Join(t.TempDir(), "catalog")
+	s := startStopped(t, dir, 2)
+	StopNode(t, s.node)
+	s.must(os.CopyFS(older, os.DirFS(catalogDir)))
+
+	s = startStopped(t, dir, 2)
+	s.publish(20)
+	s.create("early", "orders.>")
+	s.deleteBelow(5)
+	s.create("late", "orders.>")
+	s.deleteBelow(8)
+	StopNode(t, s.node)
+	s.must(os.RemoveAll(catalogDir))
+	s.must(os.Rename(older, catalogDir))
+
+	s = startStopped(t, dir, 2)
+	Eventually(t, "the catalog has the consumers again", func() bool {
+		table := s.node.Catalog.State().Consumers
+		return table.Named("early") != nil && table.Named("late") != nil
+	})
+	s.want("early", 0, 12, 8)
+	s.want("late", 5, 12, 3)
 }
 
 func TestUnusedStartsAreForgotten(t *testing.T) {
