@@ -71,6 +71,7 @@ func TestMorePartitionsLoseNoResult(t *testing.T) {
 	if work := Operator(b.node).UnfinishedWork(b.ctx, b.ledger); fmt.Sprint(work) != "{[workers] 0 0 false}" {
 		t.Errorf("unfinished work: %+v", work)
 	}
+	b.wantUnfinished(keys, 0)
 
 	grow(b.node, 3)
 	b.restart()

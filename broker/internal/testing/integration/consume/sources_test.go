@@ -3,6 +3,7 @@ package consume_test
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -369,6 +370,25 @@ func TestManySources(t *testing.T) {
 	}
 }
 
+// wantUnfinished checks the metric tidewire_unfinished_records.
+func (b *books) wantUnfinished(results, lines float64) {
+	b.t.Helper()
+	families, err := b.node.Metrics.Gatherer().Gather()
+	b.must(err)
+	got := make(map[string]float64)
+	for _, family := range families {
+		if family.GetName() != "tidewire_unfinished_records" {
+			continue
+		}
+		for _, series := range family.Metric {
+			got[series.Label[0].GetValue()] = series.Gauge.GetValue()
+		}
+	}
+	if want := map[string]float64{"consumer": results, "import": lines}; !maps.Equal(got, want) {
+		b.t.Errorf("the unfinished records are %v, want %v", got, want)
+	}
+}
+
 // A rerun must not skip lines that corruption has destroyed. Losses before and after the import do not concern it.
 func TestImportWithLostRecords(t *testing.T) {
 	b := startBooks(t)
@@ -377,8 +397,10 @@ func TestImportWithLostRecords(t *testing.T) {
 		_, err := b.Publish(b.ctx, client.Message{Subject: "ledger", Origin: origin})
 		b.must(err)
 		if origin != nil {
+			b.wantUnfinished(0, 1)
 			_, err = b.FinishImport(b.ctx, "ledger", 0, source, client.ImportProgress{Finished: 1})
 			b.must(err)
+			b.wantUnfinished(0, 0)
 		}
 	}
 	for _, lost := range []uint64{0, 2, 1} {
