@@ -50,7 +50,7 @@ func (pl *Placer) leadingTerm() storage.Term {
 
 // TooFull returns the nodes whose disks should get no new partitions, the fullest first.
 func (pl *Placer) TooFull() []uint64 {
-	full := pl.Catalog.State().TooFull(pl.observed.Load().Observations, time.Now())
+	full := pl.fullDisks.TooFull(pl.Catalog.State(), pl.observed.Load().Observations, time.Now())
 	// The observations may be older than this node's knowledge of its own disk, so that is checked directly.
 	if me := pl.Identity.Node; pl.disk.Space.Full.Load() && !slices.Contains(full, me) {
 		return slices.Insert(full, 0, me)

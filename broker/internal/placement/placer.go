@@ -11,6 +11,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -32,6 +33,7 @@ type Placer struct {
 	memberSlots    chan struct{} // a semaphore for partitions whose members are being changed
 	leaderSlots    chan struct{} // a semaphore for leaderships that are being claimed or given up
 	catalogLead    replica.Leadership
+	fullDisks      catalog.FullDisks
 
 	observed atomic.Pointer[observed]     // never nil
 	decision atomic.Pointer[api.Decision] // of the autopilot; see Decision
