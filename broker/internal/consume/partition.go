@@ -227,11 +227,10 @@ func (cs *Consumers) Led(yield func(*Partition) bool) {
 func (cs *Consumers) LedIn(streams ...uint64) iter.Seq[*Partition] {
 	return func(yield func(*Partition) bool) {
 		state := cs.Catalog.State()
-		here := cs.replicas.Partitions.All()
 		for _, id := range streams {
 			st := state.Streams[id]
 			for n := 0; st != nil && n < len(st.Partitions); n++ {
-				p := here[replica.Key{Stream: id, Number: uint32(n)}]
+				p := cs.replicas.Partitions.Get(replica.Key{Stream: id, Number: uint32(n)})
 				leads := p != nil && !p.Gone.Load() && p.Raft.IsLeader()
 				if leads && !yield(Of(p)) {
 					return

@@ -46,11 +46,10 @@ func (en *Engine) ArchivedBytes(st *catalog.Stream) []uint64 {
 	}
 	const confirm = false
 	states := en.replicas.LookAt(ctx, []*catalog.Stream{st}, confirm)
-	all := en.replicas.Partitions.All()
 	sizes := make([]uint64, len(st.Partitions))
 	for i := range st.Partitions {
 		sizes[i] = states[st.Partitions[i].Group].Moved // the bytes that have moved to object storage
-		if p := all[replica.Key{Stream: st.ID, Number: uint32(i)}]; p != nil {
+		if p := en.replicas.Partitions.Get(replica.Key{Stream: st.ID, Number: uint32(i)}); p != nil {
 			sizes[i] = uint64(p.Tier.State().Bytes())
 		}
 	}

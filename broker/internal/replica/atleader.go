@@ -57,7 +57,7 @@ func (rs *Replicas) atLeader(
 
 // expectsLeader reports whether a partition is likely to get a leader that this node can reach.
 func (rs *Replicas) expectsLeader(key Key) bool {
-	if p := rs.Partitions.All()[key]; p != nil {
+	if p := rs.Partitions.Get(key); p != nil {
 		return !p.CutOff() && rs.Ctx.Err() == nil
 	}
 	_, servers := rs.replicasOf(key)
@@ -93,7 +93,7 @@ func (rs *Replicas) Leaders(ctx context.Context, keys ...Key) map[Key]raft.Serve
 	polls := make(map[uint64]*poll)
 	groups := make(map[raft.ServerID][]uint64)
 	for _, key := range keys {
-		if p := rs.Partitions.All()[key]; p != nil && !p.Gone.Load() && !p.Joining.Load() {
+		if p := rs.Partitions.Get(key); p != nil && !p.Gone.Load() && !p.Joining.Load() {
 			leaders[key], _ = p.Raft.Leader()
 		} else if group, servers := rs.replicasOf(key); len(servers) > 0 && polls[group] == nil {
 			polls[group] = &poll{key: key, missing: len(servers)/2 + 1}

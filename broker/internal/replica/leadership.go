@@ -86,7 +86,7 @@ func (rs *Replicas) LeaderOf(stream uint64) (address string, here bool) {
 				}
 			}
 		}
-	} else if p := rs.Partitions.All()[Key{stream, 0}]; ok && p != nil && p.Joining.Load() {
+	} else if p := rs.Partitions.Get(Key{stream, 0}); ok && p != nil && p.Joining.Load() {
 		// The leader has not added it yet.
 		candidates = append(candidates, rs.reachable(p.placed()))
 	}

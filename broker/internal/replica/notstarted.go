@@ -15,10 +15,9 @@ var errNoRoomForLogs = errors.New("the disk has no room for its new replicas: th
 // closedPartitions returns the numbers of the stream's partitions that should have an open replica on this node, but do
 // not. It separates them by whether their log exists on the disk.
 func (rs *Replicas) closedPartitions(st *catalog.Stream) (withLog, withoutLog []int) {
-	all := rs.Partitions.All()
 	for i := range st.Partitions {
 		switch at := &st.Partitions[i]; {
-		case all[Key{st.ID, uint32(i)}] != nil || !rs.Holds(at) || rs.awaitsRecovery(at):
+		case rs.Partitions.Get(Key{st.ID, uint32(i)}) != nil || !rs.Holds(at) || rs.awaitsRecovery(at):
 		case rs.disk.Data.Exists(disk.PartitionDir(at.Group)):
 			withLog = append(withLog, i)
 		default:

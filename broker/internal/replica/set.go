@@ -16,12 +16,15 @@ import (
 // MaxIDs is how many ids of records a partition remembers.
 const MaxIDs = raft.MaxIDs
 
-// Set holds the partitions that this node serves. Readers take a snapshot of the set, without a lock. A goroutine that
+// Set holds the partitions that this node serves. While it does not change, readers need no lock. A goroutine that
 // starts or stops a stream holds the lock of that stream. Opening and closing partitions is slow, so it happens under
 // that lock alone, and no stream waits for another.
 type Set struct {
-	mu  sync.Mutex // guards replacing set, and firstStart and locks; never held for long
-	set atomic.Pointer[map[Key]*Partition]
+	mu      sync.Mutex // guards current, firstStart and locks, and replacing snapshot; never held for long
+	current map[Key]*Partition
+	// snapshot is a copy of current. It is nil from a change until the next call of All, so that starting many streams
+	// does not copy the set for each.
+	snapshot atomic.Pointer[map[Key]*Partition]
 
 	// groups has each *Partition by the ID of its Raft group. It is set as soon as the group runs, because other nodes
 	// ask for it before the partition serves.
@@ -42,7 +45,7 @@ type streamLock struct {
 }
 
 func (ps *Set) init() {
-	ps.set.Store(&map[Key]*Partition{})
+	ps.current = make(map[Key]*Partition)
 	ps.firstStart = make(map[uint64]int)
 	ps.locks = make(map[uint64]*streamLock)
 	ps.slots = make(chan struct{}, StartParallel)
@@ -128,13 +131,12 @@ func (ps *Set) LockCount() int {
 	return len(ps.locks)
 }
 
-// Change replaces the set with a copy that edit has changed.
+// Change lets edit change the set. edit must not keep the map, or call a method of the Set.
 func (ps *Set) Change(edit func(map[Key]*Partition)) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	next := maps.Clone(ps.All())
-	edit(next)
-	ps.set.Store(&next)
+	edit(ps.current)
+	ps.snapshot.Store(nil)
 }
 
 // withSlot waits until fewer than StartParallel other calls run, and then calls work, which starts, stops or removes
@@ -156,7 +158,34 @@ type Key struct {
 }
 
 // All returns a snapshot of the set. The caller must not change the map.
-func (ps *Set) All() map[Key]*Partition { return *ps.set.Load() }
+func (ps *Set) All() map[Key]*Partition {
+	if all := ps.snapshot.Load(); all != nil {
+		return *all
+	}
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if ps.snapshot.Load() == nil {
+		ps.snapshot.Store(new(maps.Clone(ps.current)))
+	}
+	return *ps.snapshot.Load()
+}
+
+// Get returns one partition, or nil. Unlike All, it never copies the set.
+func (ps *Set) Get(key Key) *Partition {
+	if all := ps.snapshot.Load(); all != nil {
+		return (*all)[key]
+	}
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return ps.current[key]
+}
+
+// Len returns the number of partitions.
+func (ps *Set) Len() int {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return len(ps.current)
+}
 
 // Group returns the partition of a Raft group that runs here, or nil.
 func (ps *Set) Group(id uint64) *Partition {
@@ -168,8 +197,7 @@ func (ps *Set) Group(id uint64) *Partition {
 // Find returns this node's replica of a partition. If the replica is elsewhere or does not serve yet, it returns a
 // *raft.NotLeaderError.
 func (rs *Replicas) Find(stream uint64, number uint32) (*Partition, error) {
-	all := rs.Partitions.All()
-	p := all[Key{stream, number}]
+	p := rs.Partitions.Get(Key{stream, number})
 	// A joining replica serves no clients, unless it is the leader: clients then have nowhere else to go.
 	if p != nil && !p.Gone.Load() && (!p.Joining.Load() || p.Raft.IsLeader()) {
 		return p, nil
@@ -203,9 +231,8 @@ func (rs *Replicas) Find(stream uint64, number uint32) (*Partition, error) {
 
 // Serves reports whether every partition of the stream that has a replica here is open.
 func (rs *Replicas) Serves(st *catalog.Stream) bool {
-	all := rs.Partitions.All()
 	for i := range st.Partitions {
-		if p := all[Key{st.ID, uint32(i)}]; (p == nil || p.Gone.Load()) && rs.Holds(&st.Partitions[i]) {
+		if p := rs.Partitions.Get(Key{st.ID, uint32(i)}); (p == nil || p.Gone.Load()) && rs.Holds(&st.Partitions[i]) {
 			return false
 		}
 	}

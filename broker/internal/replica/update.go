@@ -18,10 +18,10 @@ func (rs *Replicas) StreamChanged(st *catalog.Stream, purged bool) {
 	default:
 		return
 	}
-	all := rs.Partitions.All()
+	anyOpen := rs.Partitions.Len() > 0
 	if st.Deleted == 0 {
 		rs.Requests.Go(func() {
-			if len(all) > 0 {
+			if anyOpen {
 				rs.StreamUpdated(st)
 			}
 			if rs.Clustered && !rs.Serves(st) { // another node may have made it
@@ -35,7 +35,7 @@ func (rs *Replicas) StreamChanged(st *catalog.Stream, purged bool) {
 		return
 	}
 	for i := range st.Partitions {
-		if p := all[Key{st.ID, uint32(i)}]; p != nil {
+		if p := rs.Partitions.Get(Key{st.ID, uint32(i)}); p != nil {
 			p.Gone.Store(true) // at once, so that no batch is taken after the answer to STREAM_DELETE
 		}
 	}
@@ -73,9 +73,8 @@ func (p *Partition) Announce(st *catalog.Stream) {
 //  3. Subscriptions that match the stream for the first time begin to read it.
 func (rs *Replicas) StreamUpdated(st *catalog.Stream) {
 	var parts []*Partition
-	all := rs.Partitions.All()
 	for i := range st.Partitions {
-		if p := all[Key{st.ID, uint32(i)}]; p != nil && !p.Gone.Load() && p.Stream().Revision < st.Revision {
+		if p := rs.Partitions.Get(Key{st.ID, uint32(i)}); p != nil && !p.Gone.Load() && p.Stream().Revision < st.Revision {
 			parts = append(parts, p)
 		}
 	}

@@ -57,11 +57,10 @@ func (rs *Replicas) Describe(st *catalog.Stream, states map[uint64]State) wire.S
 	if st.Deleted != 0 {
 		info.Bits |= wire.StreamDeleted
 	}
-	all := rs.Partitions.All()
 	info.Partitions = make([]wire.PartitionInfo, 0, len(st.Partitions))
 	for i := range st.Partitions {
 		at := &st.Partitions[i]
-		p := all[Key{st.ID, uint32(i)}]
+		p := rs.Partitions.Get(Key{st.ID, uint32(i)})
 		pi := wire.PartitionInfo{Replicas: wire.NodeListOf(rs.readNodes(at, p)...)}
 		s, known := states[at.Group]
 		if p != nil && !known && (!p.Joining.Load() || p.Raft.IsLeader()) {
@@ -101,7 +100,6 @@ func (rs *Replicas) statesFrom(
 	if !rs.Clustered {
 		return nil
 	}
-	all := rs.Partitions.All()
 	groups := make(map[raft.ServerID][]uint64)
 	elsewhere := make(map[Key]*catalog.Partition)
 	for _, st := range streams {
@@ -109,7 +107,7 @@ func (rs *Replicas) statesFrom(
 			at := &st.Partitions[i]
 			// A replica that serves here is asked only to confirm. One that is merely starting here is not asked at
 			// all. Every other partition is looked up on another node.
-			if p := all[Key{st.ID, uint32(i)}]; p != nil && !p.Joining.Load() {
+			if p := rs.Partitions.Get(Key{st.ID, uint32(i)}); p != nil && !p.Joining.Load() {
 				if confirm {
 					groups[rs.Self] = append(groups[rs.Self], at.Group)
 				}
@@ -192,9 +190,8 @@ func (rs *Replicas) readableHere(at *catalog.Partition, p *Partition) bool {
 
 // ReadsAll reports whether clients can read every partition of the stream here.
 func (rs *Replicas) ReadsAll(st *catalog.Stream) bool {
-	all := rs.Partitions.All()
 	for i := range st.Partitions {
-		if !rs.readableHere(&st.Partitions[i], all[Key{st.ID, uint32(i)}]) {
+		if !rs.readableHere(&st.Partitions[i], rs.Partitions.Get(Key{st.ID, uint32(i)})) {
 			return false
 		}
 	}
