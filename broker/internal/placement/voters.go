@@ -37,7 +37,7 @@ const (
 func (pl *Placer) KeepMembers() {
 	tick := time.NewTicker(membersTick)
 	defer tick.Stop()
-	for {
+	for pl.Ctx.Err() == nil {
 		state := pl.Catalog.State()
 		pl.openArriving(state)
 		pl.removeLeaving(state)
@@ -48,31 +48,46 @@ func (pl *Placer) KeepMembers() {
 				pending = append(pending, p)
 			}
 		}
-		woken := pl.membersChanged
-		var rested <-chan time.Time
-		if steps := len(pl.replicas.Partitions.All()) / partitionsPerRest; steps > 0 {
-			woken = nil
-			rested = time.After(time.Duration(steps) * restStep)
-		}
 		// Between full checks, only the pending partitions are retried, so that a move does not cost a pass over all.
-		for checkAll := false; !checkAll; {
-			var soon <-chan time.Time
-			if len(pending) > 0 {
-				soon = time.After(catchUpPause)
+		retry := func() bool {
+			state := pl.Catalog.State()
+			pending = slices.DeleteFunc(pending, func(p *replica.Partition) bool { return !pl.reconcile(state, p) })
+			return len(pending) > 0
+		}
+		if len(pending) == 0 {
+			retry = nil
+		}
+		awaitCheck(pl.Ctx, tick.C, pl.membersChanged, pl.replicas.Partitions.Len(), retry)
+	}
+}
+
+// awaitCheck returns when the next check of all partitions is due, or ctx has ended. Meanwhile it calls retry after each
+// catchUpPause, until that returns false. retry may be nil.
+func awaitCheck(ctx context.Context, tick <-chan time.Time, wake <-chan struct{}, partitions int, retry func() bool) {
+	woken := wake
+	var rested <-chan time.Time
+	if steps := partitions / partitionsPerRest; steps > 0 {
+		woken = nil
+		rested = time.After(time.Duration(steps) * restStep)
+	}
+	for {
+		var soon <-chan time.Time
+		if retry != nil {
+			soon = time.After(catchUpPause)
+		}
+		select {
+		case <-soon:
+			if !retry() {
+				retry = nil
 			}
-			select {
-			case <-soon:
-				state := pl.Catalog.State()
-				pending = slices.DeleteFunc(pending, func(p *replica.Partition) bool { return !pl.reconcile(state, p) })
-			case <-tick.C:
-				checkAll = true
-			case <-rested:
-				woken = pl.membersChanged
-			case <-woken:
-				checkAll = true
-			case <-pl.Ctx.Done():
-				return
-			}
+		case <-rested:
+			woken = wake
+		case <-tick:
+			return
+		case <-woken:
+			return
+		case <-ctx.Done():
+			return
 		}
 	}
 }
