@@ -208,7 +208,7 @@ func (m *mirroring) store(data []byte) error {
 		err = cmp.Or(p.Command(func(out *consumers.Commands) {
 			outdated = m.checkCurrent()
 			if outdated == nil {
-				copied.CreateBeforeFailed(out)
+				copied.Create(out)
 			}
 		}), outdated)
 	case copied.Same(*existing):
@@ -223,7 +223,7 @@ func (m *mirroring) store(data []byte) error {
 		// That also drops what a redrive has reopened before the stream became a standby, which Follow would not finish.
 		err = m.edit(copied.Name, func(now *consumers.Consumer, out *consumers.Commands) {
 			out.Remove(now.ID)
-			copied.CreateBeforeFailed(out)
+			copied.Create(out)
 		})
 	}
 	if err != nil {

@@ -158,7 +158,7 @@ func fitsRestored(existing, restored *saved.Consumer, skipped offsets.Skipped) e
 	merged := *restored
 	if existing != nil {
 		sameSettings := existing.Config.Kind == restored.Config.Kind && Differences(&existing.Config, &restored.Config) == ""
-		if !sameSettings || existing.Floor < restored.Floor {
+		if !sameSettings || existing.Floor < restored.Start() {
 			return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
 				"consumer %q exists, and differs from the backup", restored.Name)}
 		}

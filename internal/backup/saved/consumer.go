@@ -116,12 +116,12 @@ func apply(state *consumers.State, commands *consumers.Commands, name string) {
 	}
 }
 
-// Create appends to out the commands that create the consumer at the offset Floor.
+// Create appends to out the commands that create the consumer at the offset Start.
 func (c *Consumer) Create(out *consumers.Commands) {
 	if c.Note == "" {
-		out.Configure(c.Name, c.Floor, &c.Config)
+		out.Configure(c.Name, c.Start(), &c.Config)
 	} else {
-		out.ConfigureNoted(c.Name, c.Floor, &c.Config, c.Note)
+		out.ConfigureNoted(c.Name, c.Start(), &c.Config, c.Note)
 	}
 	if c.Committed {
 		out.Commit(c.Name, c.Floor, c.Metadata)
@@ -138,6 +138,9 @@ func (c *Consumer) Create(out *consumers.Commands) {
 // is idempotent.
 func (p *Progress) Advance(to *consumers.Consumer, out *consumers.Commands) {
 	p.AdvanceFailed(to, out)
+	if p.Start() < p.Floor && to.Floor < p.Floor {
+		out.Done(to.ID, consumers.Range{End: p.Floor})
+	}
 	p.advanceRest(to, out)
 }
 
@@ -169,44 +172,6 @@ func (p *Progress) advanceRest(to *consumers.Consumer, out *consumers.Commands) 
 	default:
 		out.Lost(to.ID, p.Untold, p.Lost-to.Lost)
 	}
-}
-
-// The limits for one result of Pieces. A range takes up to 20 bytes, and a failure up to about 300.
-const (
-	pieceRanges   = 1 << 14
-	pieceFailures = 1 << 10
-)
-
-// Pieces encodes the consumer in pieces that each fit into a request. Each has the settings and a part of the progress.
-func (c *Consumer) Pieces() (all [][]byte) {
-	if len(c.Done)+len(c.Failed) <= pieceRanges && len(c.Failures)+len(c.Reasons) <= pieceFailures {
-		return [][]byte{c.Encode()}
-	}
-	piece := *c
-	piece.Failed = nil
-	piece.Reasons = nil
-	for done := range slices.Chunk(c.Done, pieceRanges) {
-		piece.Done = done
-		piece.Failures = nil
-		all = append(all, piece.Encode())
-	}
-	for failures := range slices.Chunk(c.Failures, pieceFailures) {
-		piece.Done = nil
-		piece.Failures = failures
-		all = append(all, piece.Encode())
-	}
-	piece.Done = nil
-	piece.Failures = nil
-	for failed := range slices.Chunk(c.Failed, pieceRanges) {
-		piece.Failed = failed
-		all = append(all, piece.Encode())
-	}
-	piece.Failed = nil
-	for reasons := range slices.Chunk(c.Reasons, pieceFailures) {
-		piece.Reasons = reasons
-		all = append(all, piece.Encode())
-	}
-	return all
 }
 
 // Unacked returns how many offsets are not acked, up to the last one that was acked or delivered. It leaves out

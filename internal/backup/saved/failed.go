@@ -37,13 +37,13 @@ func (p *Progress) addFailed(other Progress) {
 	p.Reasons = slices.Concat(p.Reasons, other.Reasons)
 }
 
-// CreateBeforeFailed does what Create does, but at the first failed job if that is below Floor. So no failed job counts
-// as ended before Follow has added the rest.
-func (c Consumer) CreateBeforeFailed(out *consumers.Commands) {
-	if len(c.Failed) > 0 {
-		c.Floor = min(c.Floor, c.Failed[0].Start)
+// Start returns the offset at which Create puts the consumer: Floor, or the first failed job if that is lower. So no
+// failed job counts as ended before Advance or Follow has added the rest.
+func (p *Progress) Start() uint64 {
+	if len(p.Failed) > 0 {
+		return min(p.Floor, p.Failed[0].Start)
 	}
-	c.Create(out)
+	return p.Floor
 }
 
 // AdvanceFailed appends to out the commands that give a consumer the failed jobs and the reasons that it lacks. They

@@ -146,7 +146,7 @@ func TestInterruptedCopyEndsNoFailedJob(t *testing.T) {
 	}
 	var create, follow consumers.Commands
 	state := new(consumers.State)
-	want.CreateBeforeFailed(&create)
+	want.Create(&create)
 	apply(state, &create, want.Name)
 	want.Follow(state.Consumer(want.Name), &follow)
 	if len(follow.Entries()) < 2 {
@@ -162,6 +162,44 @@ func TestInterruptedCopyEndsNoFailedJob(t *testing.T) {
 	}
 	if !want.Same(*Of(state.Consumer(want.Name))) {
 		t.Error("the copy is another consumer")
+	}
+}
+
+// A restore can stop after any entry, and other partitions ask meanwhile which jobs have ended.
+func TestInterruptedRestoreEndsNoFailedJob(t *testing.T) {
+	for _, count := range []uint64{2, 3 * pieceRanges} {
+		want := &Consumer{Name: "w", Config: wire.ConsumerConfig{Kind: wire.KindQueue}, Floor: 2 * count}
+		want.Done = []consumers.Range{{Start: 2*count + 1, End: 4 * count}}
+		for i := range count {
+			want.Failed = append(want.Failed, consumers.Range{Start: 4*i + 1, End: 4*i + 2})
+		}
+		state := new(consumers.State)
+		applyEach := func(commands *consumers.Commands) {
+			for _, entry := range commands.Entries() {
+				if err := state.Apply(entry); err != nil {
+					t.Fatal(err)
+				}
+				if ended := Of(state.Consumer(want.Name)).Ended().Without(want.Ended()); len(ended) > 0 {
+					t.Fatalf("%d of %d failed jobs have ended", ended.Count(), count)
+				}
+			}
+		}
+		for i, b := range want.Pieces() {
+			piece, err := Decode(b)
+			if err != nil {
+				t.Fatal(err)
+			}
+			var create, advance consumers.Commands
+			if i == 0 {
+				piece.Create(&create)
+				applyEach(&create)
+			}
+			piece.Advance(state.Consumer(want.Name), &advance)
+			applyEach(&advance)
+		}
+		if !want.Same(*Of(state.Consumer(want.Name))) {
+			t.Errorf("with %d failed jobs, the pieces add up to another consumer", count)
+		}
 	}
 }
 
