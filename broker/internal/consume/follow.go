@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -106,6 +107,8 @@ func (cs *Consumers) takeUnsettled() (all []*Partition) {
 		cs.unsettled.Delete(p)
 		all = append(all, p.(*Partition))
 	}
+	// The order of the map depends on addresses, which a seed of the simulator does not decide.
+	slices.SortFunc(all, func(a, b *Partition) int { return cmp.Compare(a.part.Group, b.part.Group) })
 	return all
 }
 
