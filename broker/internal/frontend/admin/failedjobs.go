@@ -155,7 +155,8 @@ type jobStep struct {
 	request api.JobsRequest
 }
 
-// steps returns the steps for the partitions of the queue. stage is failedStage or redrivenStage.
+// steps returns the steps for the partitions of the queue. stage is failedStage or redrivenStage. A partition that
+// counts no failed job gets a step too, because that count may come from a deposed leader.
 func (q *queueJobs) steps(stage int) (all []jobStep) {
 	for i := range q.states {
 		c := &q.states[i]
@@ -163,8 +164,7 @@ func (q *queueJobs) steps(stage int) (all []jobStep) {
 		if stage == failedStage {
 			state = api.JobFailed
 		}
-		hasNone := stage == failedStage && c.Failed == 0
-		if hasNone || !q.selection.Reaches(c.Stream.Name, c.Partition) {
+		if !q.selection.Reaches(c.Stream.Name, c.Partition) {
 			continue
 		}
 		all = append(all, jobStep{

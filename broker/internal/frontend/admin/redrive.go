@@ -159,7 +159,11 @@ func (s *Server) changeFrom(ctx context.Context, c *jobChange) (next *jobPlace, 
 	if c.check {
 		action = api.GroupJobs
 	}
-	next, err = s.search(ctx, c.queueJobs, c.steps(failedStage), action, limit, func(_ *jobStep, page *api.JobsPage) bool {
+	var steps []jobStep
+	if s.consumers.KeepsFailedJobs() { // a node of 0.3.0 does not know the question
+		steps = c.steps(failedStage)
+	}
+	next, err = s.search(ctx, c.queueJobs, steps, action, limit, func(_ *jobStep, page *api.JobsPage) bool {
 		if !c.check {
 			c.total.Published += page.Count
 			c.total.Reopened += page.Count
