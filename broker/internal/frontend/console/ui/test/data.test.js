@@ -98,14 +98,40 @@ test('three nodes', async (t) => {
     assert.equal(JSON.parse(node.sh('tidewire consumer show workers --json')).lag.records, 2)
     await click(page, 'Find jobs')
     assert.deepEqual(await column(page, 'Failed jobs', 'Reason', 1), [html])
-    await page.getByRole('link', { name: 'jobs/0 at 2' }).click()
-    assert.equal((await column(page, 'Records', 'Value', 3))[0], 'photo-2.jpg')
+    await page.getByRole('table', { name: 'Dead letters' }).getByRole('link', { name: 'jobs/0 at 2' }).click()
+    assert.deepEqual(await column(page, 'Records', 'Value', 1), ['photo-2.jpg'])
 
     const small = await open(t, node, 'consumer?name=workers', phone)
     await onScreen(small.getByRole('cell', { name: /photo-2.jpg/ }))
     await click(small, 'Preview the redrive')
     await column(small, 'Waiting jobs', 'Reason', 1)
     await inspect(small, 'phone-dead-letters')
+  })
+
+  await t.test('failed jobs are listed, found by their key, and redriven', async (t) => {
+    node.sh(`
+      tidewire stream create mail; tidewire consumer create senders --queue --filter 'mail.>'
+      for key in customer-4711 customer-4712; do tidewire pub mail.invoice hello --key $key; done
+      tidewire consumer reject senders 0 --reason timeout --yes
+      tidewire consumer reject senders 1 --reason '550 5.1.1 The account that you tried to reach does not exist. Check the address for typos or spaces.' --yes`)
+    const small = await open(t, node, 'consumer?name=senders', phone)
+    await onScreen(small.getByRole('cell', { name: /timeout/ }))
+    await inspect(small, 'phone-failed-jobs')
+
+    const page = await open(t, node, 'consumer?name=senders')
+    assert.deepEqual(await column(page, 'Failed jobs', 'Key', 2), ['customer-4711', 'customer-4712'])
+    await inspect(page, 'desk-failed-jobs')
+    await field(page, 'Reason contains').fill('timeout')
+    await click(page, 'Preview the redrive')
+    await click(page, 'Redrive 1 job')
+    await page.getByText('Redrove 1 job.').waitFor()
+    assert.deepEqual(await column(page, 'Failed jobs', 'Key', 1), ['customer-4712'])
+    await field(page, 'Key').fill('customer-4711')
+    await click(page, 'Find jobs')
+    await page.getByRole('cell', { name: 'redriven' }).waitFor()
+    assert.deepEqual(await column(page, 'Failed jobs', 'Key', 1), ['customer-4711'])
+    assert.match(node.sh(await page.locator('.command code').filter({ hasText: 'failed senders --key' }).textContent(), { shown: true }), /redriven/)
+    await inspect(page, 'desk-redriven-job')
   })
 
   await t.test('a store shows its keys, their values and their history', async (t) => {
@@ -223,7 +249,7 @@ test('a read-only console previews, and writes the commands', async (t) => {
   node.sh(queue)
   const page = await open(t, node, 'consumer?name=workers')
   await click(page, 'Preview the redrive')
-  await page.getByText('To publish them again, run this command').waitFor()
+  await page.getByText('To redrive them, run this command').waitFor()
   await page.goto(`${node.url}#/edit-stream?name=jobs`)
   await field(page, 'Maximum records').fill('1')
   await click(page, 'Check')

@@ -1,3 +1,4 @@
+import { useState } from 'preact/hooks'
 import { call } from '../api.js'
 import { age, atMost, compact, count, counted, exactSpan, foretold, span, until } from '../format.js'
 import { remember } from '../history.js'
@@ -43,6 +44,7 @@ export function Consumer({ params: { name = '' }, pulses }) {
     return { consumer, looks: await remember(previous?.looks, { value }, 'ConsumerPast', { consumer: name }, signal) }
   }, name, 2000)
   const troubles = useTroubles()
+  const [redrives, setRedrives] = useState(0)
   const forecasts = (pulses.data?.latest ?? []).flatMap((p) => p.forecast.consumers).filter((f) => f.consumer === name)
   return (
     <Page kind="Consumer" title={name} actions={got.data && <a class="button" href={href('events', { consumer: name })}>Events</a>}>
@@ -78,9 +80,9 @@ export function Consumer({ params: { name = '' }, pulses }) {
               <Table label="Partitions" columns={c.queue ? queueColumns : positionColumns} rows={c.partitionStates} id={(p) => `${p.streamId}/${p.partition}`} empty={c.unknownPartitions > 0 ? 'No partition answers.' : 'The consumer reads no stream.'} />
               <Command verb="consumer show" args={[name]} />
             </Section>
-            {c.queue?.canKeepFailed && c.streams.length > 0 && <FailedJobs key={name} queue={name} />}
+            {c.queue?.canKeepFailed && c.streams.length > 0 && <FailedJobs key={name} queue={name} redrives={redrives} />}
             {c.queue?.deadLetter && <DeadLetters key={c.queue.deadLetter} queue={name} subject={c.queue.deadLetter} />}
-            {(c.queue?.deadLetter || c.queue?.canKeepFailed) && <Section title="Redrive"><Redrive key={name} queue={name} /></Section>}
+            {(c.queue?.deadLetter || c.queue?.canKeepFailed) && <Section title="Redrive"><Redrive key={name} queue={name} onRedriven={() => setRedrives((n) => n + 1)} /></Section>}
             {c.streams.length > 0 && <Section title="Seek"><Seek consumer={c} onMoved={got.refresh} /></Section>}
           </>
         )}

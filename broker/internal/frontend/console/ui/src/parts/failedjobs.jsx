@@ -11,13 +11,18 @@ import { Table } from './table.jsx'
 const most = 100 // jobs in the list
 
 const record = (j) => href('records', { stream: j.stream, partition: j.partition, from: 'offset', offset: j.offset, subject: j.subject })
+const keyOf = (j) => (j.key ? brief(j.key) : '')
+
+// On a phone, a line above the reason has the state and the key.
+const reason = (j) => <span title={j.reason} data-above={[j.state, keyOf(j)].filter(Boolean).join(', ')}>{j.reason || 'no reason known'}</span>
+
 const columns = [
-  { title: 'Job', cell: (j) => <a href={record(j)}>{j.stream}/{j.partition}, offset {j.offset}</a> },
-  { title: 'State', cell: (j) => j.state },
-  { title: 'Key', class: 'cut', cell: (j) => (j.key ? <code>{brief(j.key)}</code> : '–') },
+  { title: 'Job', class: 'cut', cell: (j) => <a href={record(j)}>{j.stream}/{j.partition} at {j.offset}</a> },
+  { title: 'State', class: 'minor', cell: (j) => j.state },
+  { title: 'Key', class: 'minor cut', cell: (j) => (j.key ? <code>{keyOf(j)}</code> : '–') },
   { title: 'Subject', class: 'minor cut', cell: (j) => <code>{j.subject}</code> },
   { title: 'Deliveries', class: 'minor number', cell: (j) => (j.deliveries ? count(j.deliveries) : '–') },
-  { title: 'Reason', class: 'grow', cell: (j) => j.reason || 'no reason known' },
+  { title: 'Reason', class: 'grow', cell: reason },
 ]
 
 // find returns the first jobs. With a key it includes those that are redriven or handled.
@@ -32,14 +37,16 @@ async function find(queue, key, signal) {
   return { jobs, more: Boolean(page.nextPageToken), withheld: page.lettersWithheld }
 }
 
-// FailedJobs lists the failed jobs and the pending dead letters of a queue, and finds one by its key.
-export function FailedJobs({ queue }) {
+// FailedJobs lists the failed jobs and the pending dead letters of a queue, and finds one by its key. It loads them again
+// when redrives changes.
+export function FailedJobs({ queue, redrives }) {
   const [typed, setTyped] = useState('')
   const [key, setKey] = useState('')
-  const found = usePoll((signal) => find(queue, key, signal), `${queue} ${key}`)
+  const found = usePoll((signal) => find(queue, key, signal), `${queue} ${redrives} ${key}`)
   const search = () => (typed === key ? found.refresh() : setKey(typed))
   return (
     <Section title="Failed jobs">
+      <p class="muted">These jobs wait for a redrive. A key also finds the jobs that are redriven and not done, and old dead letters.</p>
       <form class="fields" onSubmit={submit(search)}>
         <Field label="Key" placeholder="any" value={typed} onValue={setTyped} />
         <button>Find jobs</button>
@@ -53,7 +60,7 @@ export function FailedJobs({ queue }) {
           </>
         )}
       </Loaded>
-      <Command verb="consumer failed" args={[queue]} flags={[['key', key]]} />
+      <Command verb="consumer failed" args={[queue]} flags={[['key', key], ['all', key !== '']]} />
     </Section>
   )
 }

@@ -32,7 +32,7 @@ async function whatThereIs(request) {
 }
 
 // Redrive runs failed jobs and dead letters again, but only after the user has seen how many there are. It redrives no more than that.
-export function Redrive({ queue }) {
+export function Redrive({ queue, onRedriven }) {
   const { writable } = useContext(Session)
   const [form, setForm] = useState({ reason: '', subject: '', count: '' })
   const [published, setPublished] = useState() // so far; undefined before the user has confirmed
@@ -96,7 +96,7 @@ export function Redrive({ queue }) {
       <Failure error={!wrongSubject && action.error} />
       {letters?.length > 0 && <Table label="Waiting jobs" columns={columns} rows={letters} id={groupOf} />}
       {wanted > 0 && (writable
-        ? <p><button class="primary" onClick={() => redrive(wanted)}>Redrive {counted(wanted, 'job')}</button></p>
+        ? <p><button class="primary" onClick={() => redrive(wanted).then(onRedriven)}>Redrive {counted(wanted, 'job')}</button></p>
         : <p class="muted">This console is read-only. To redrive them, run this command:</p>)}
       <Command verb="consumer redrive" args={[queue]} flags={[['reason', request.reason], ['subject', request.subject], ['count', form.count]]} />
     </div>
