@@ -82,6 +82,27 @@ func TestStandbyRoundTrip(t *testing.T) {
 	b.holds("jobs", "later 1 2 3 4 5")
 }
 
+func TestStandbyTakesOverFailedJobs(t *testing.T) {
+	t.Parallel()
+	a, b, fromA, _ := twoSites(t)
+	a.pubs("jobs", "1 2 3 4")
+	a.says("consumer create workers --queue --filter jobs")
+	a.says("consumer reject workers 0 --reason timeout --yes")
+	a.says("consumer reject workers 1 --reason obsolete --yes")
+	a.works("jobs", "3")
+	b.says("mirror --once" + fromA)
+	b.says("consumer failed workers", "timeout", "obsolete")
+	b.refuses(1, "consumer redrive workers --yes", "read-only standby")
+
+	a.says("consumer discard workers --reason obsolete --yes")
+	a.says("consumer reject workers 3 --reason refused --yes")
+	b.says("mirror promote --yes" + fromA)
+	b.says("consumer failed workers", "timeout", "refused")
+	b.says("consumer redrive workers --yes", "2 failed jobs were redriven")
+	b.pubs("jobs", "5")
+	b.works("jobs", "1 4 5")
+}
+
 func TestFailbackSavesBeforeItDeletes(t *testing.T) {
 	t.Parallel()
 	a, b, fromA, fromB := twoSites(t)
