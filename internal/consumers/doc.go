@@ -49,7 +49,7 @@
 //	 19 redrive   | ID | Ranges                       reopens the failed jobs among these records
 //	 20 reopen    | ID | Ranges                       reopens the records that are done, for dead letters
 //	 21 discard   | ID | Ranges                       ends failed jobs
-//	 22 lose      | ID | Offset                       ends the failed jobs below this offset, and counts them as lost
+//	 22 lose      | ID | Offset | Count               ends the failed jobs among these records, and counts them as lost
 //
 //	Config   Kind u8 | Filters | AckWait ms | MaxDeliveries | Backoff ms… | DeadLetter string | Expire ms
 //	Binding  Definition | Revision | Dormant bool

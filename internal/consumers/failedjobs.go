@@ -135,9 +135,9 @@ func (c *Commands) Reopen(id uint64, all []Range) { c.withRanges(opReopen, id, a
 // Discard ends the failed jobs in the ranges, which must ascend.
 func (c *Commands) Discard(id uint64, all []Range) { c.withRanges(opDiscard, id, all) }
 
-// LoseFailed ends the failed jobs below an offset, and counts them as lost. No member is warned, because the queue
-// would not have delivered them.
-func (c *Commands) LoseFailed(id, below uint64) { c.numbers(opLoseFailed, id, below) }
+// LoseFailed ends the failed jobs in r, and counts them as lost. No member is warned, because the queue would not have
+// delivered them.
+func (c *Commands) LoseFailed(id uint64, r Range) { c.numbers(opLoseFailed, id, r.Start, r.End-r.Start) }
 
 // rangesPerCommand keeps a command below maxEntry.
 const rangesPerCommand = 1 << 13
@@ -171,10 +171,10 @@ func (s *State) applyToJobs(op byte, d *decoder, reopened func(*Consumer, []Rang
 			c.jobs.remove(all)
 		}
 	case opLoseFailed:
-		deleted := Range{End: d.number()}
+		r := d.span()
 		if applies() {
-			c.Lost += min(c.CountFailed(deleted), math.MaxUint64-c.Lost)
-			c.jobs.remove(setOf([]Range{deleted}))
+			c.Lost += min(c.CountFailed(r), math.MaxUint64-c.Lost)
+			c.jobs.remove(ranges{r})
 		}
 	case opRedrive, opReopen:
 		all := d.ranges()

@@ -209,7 +209,7 @@ func TestLimitsOfFailedJobs(t *testing.T) {
 	j.want("the oldest reason", c.Reasons()[0].Start, fmt.Sprint(2*(MaxFailedRanges-MaxReasons)))
 	j.want("ended", c.Ended(4, 2), "[{5 6} {7 8}]")
 
-	j.out.LoseFailed(1, 3)
+	j.out.LoseFailed(1, Range{End: 3})
 	j.apply()
 	j.want("lost", c.Lost, "2")
 	j.want("to be told", c.Untold.Empty(), "true")

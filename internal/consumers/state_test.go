@@ -241,7 +241,7 @@ func FuzzState(f *testing.F) {
 	jobs.out.Redrive(1, []Range{{1, 2}})
 	jobs.out.Reopen(1, []Range{{7, 9}})
 	jobs.out.Discard(1, []Range{{2, 3}})
-	jobs.out.LoseFailed(1, 0)
+	jobs.out.LoseFailed(1, Range{5, 6})
 	entry := jobs.out.Entries()[0]
 	jobs.apply()
 	f.Add(entry, jobs.state.Snapshot())

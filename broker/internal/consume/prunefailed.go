@@ -15,9 +15,9 @@ import (
 	"github.com/tidewire/tidewire/internal/record/offsets"
 )
 
-// A failed job ends with its record. If retention deletes the record, the job counts as lost. If the record is erased,
-// has expired or is replaced by compaction, or if the queue's filters no longer match it, the job is discarded, as an
-// unprocessed one is skipped. No read of the queue comes by these records, so the leader looks for them.
+// A failed job ends with its record. If retention deletes the record, or all its copies are corrupt, the job counts as
+// lost. If the record is erased, has expired, is replaced by compaction or does not match the queue's filters, the job
+// is discarded, as an unprocessed one is skipped. The queue does not read these records, so the leader looks for them.
 
 // pruneShare limits the search for missing records to one part in so many of the time.
 const pruneShare = 20
@@ -36,6 +36,7 @@ type pruneCause struct {
 	erasures  uint64
 	removals  uint64
 	gapsBelow uint64
+	corrupt   uint64 // offsets
 }
 
 // pruneSoonLocked counts the failed jobs that retention has deleted as lost, and starts a search for those whose
@@ -57,6 +58,7 @@ func (p *Partition) pruneSoonLocked(now time.Time) {
 			erasures:  p.part.Erasures.Changes(),
 			removals:  p.part.Erasures.Removals(),
 			gapsBelow: p.part.GapsBelow(),
+			corrupt:   p.part.CountCorrupt(),
 		}
 		if causes == nil {
 			causes = make(map[uint64]pruneCause)
@@ -96,11 +98,24 @@ func (p *Partition) loseFailedLocked(c *consumers.Consumer) {
 	p.node.Log.Warn("retention has deleted failed jobs that nobody had redriven or discarded",
 		zap.String("consumer", c.Name), zap.String("stream", p.part.Stream().Name),
 		zap.Uint32("partition", p.part.Number), zap.Uint64("records", count))
-	p.commands.LoseFailed(c.ID, start)
+	p.commands.LoseFailed(c.ID, consumers.Range{End: start})
 	if g := p.groups[c.Name]; g != nil && g.queue != nil {
 		g.afterLocked(g.pumpLocked) // the queue may have been full of them
 	}
 	p.flushLocked()
+}
+
+// loseCorruptLocked counts the failed jobs in r as lost, because no replica has a good copy of their records.
+func (p *Partition) loseCorruptLocked(c *consumers.Consumer, r consumers.Range) {
+	count := c.CountFailed(r)
+	if count == 0 {
+		return
+	}
+	p.node.Log.Error("failed jobs are lost, because their records are corrupt",
+		zap.String("consumer", c.Name), zap.String("stream", p.part.Stream().Name),
+		zap.Uint32("partition", p.part.Number), zap.Uint64("offset", r.Start), zap.Uint64("records", count))
+	p.part.Count.Lost.Add(count)
+	p.commands.LoseFailed(c.ID, r)
 }
 
 // PruneFailedJobs discards the failed jobs whose records are missing, with their reasons. An erasure calls it before it
@@ -147,12 +162,14 @@ func (p *Partition) pruneFrom(ctx context.Context, name string, from uint64) (ne
 	}
 	next = jobs[len(jobs)-1].End
 	var found offsets.Set
-	err = p.readRanges(ctx, jobs, func(rec *replica.Record) bool {
+	var corrupt []consumers.Range
+	visit := func(rec *replica.Record) bool {
 		if env.Matches(filters, rec.Subject) {
 			found.Append(offsets.Range{Start: rec.Offset, End: rec.Offset + 1})
 		}
 		return true
-	})
+	}
+	err = p.readRangesAndLosses(ctx, jobs, visit, func(r consumers.Range) { corrupt = append(corrupt, r) })
 	missing := without(jobs, found)
 	if err != nil || len(missing) == 0 {
 		return next, err
@@ -162,6 +179,9 @@ func (p *Partition) pruneFrom(ctx context.Context, name string, from uint64) (ne
 			return // the next search has the new filters
 		}
 		p.loseFailedLocked(c)
+		for _, r := range corrupt {
+			p.loseCorruptLocked(c, r)
+		}
 		out.Discard(c.ID, missing)
 		if g := p.groups[name]; g != nil && g.queue != nil {
 			g.afterLocked(g.pumpLocked)

@@ -15,6 +15,12 @@ const rangeBytes = 64 << 10
 // budget, reads from object storage too, and returns an error if a record may exist and cannot be read. It passes over
 // the records that are deleted or lost. rec is only valid during the call.
 func (p *Partition) readRanges(ctx context.Context, all []consumers.Range, visit func(rec *replica.Record) bool) error {
+	return p.readRangesAndLosses(ctx, all, visit, func(consumers.Range) {})
+}
+
+// readRangesAndLosses is readRanges, and calls lost with the offsets of which no replica has a good copy.
+func (p *Partition) readRangesAndLosses(ctx context.Context, all []consumers.Range,
+	visit func(rec *replica.Record) bool, lost func(consumers.Range)) error {
 	if len(all) == 0 {
 		return nil
 	}
@@ -45,6 +51,9 @@ func (p *Partition) readRanges(ctx context.Context, all []consumers.Range, visit
 			held.Release()
 			held, err = p.node.Memory.LargeCopy.Await(ctx, reserved)
 		case gap.Final() && gap.End > from:
+			if gap.Why == replica.Lost {
+				lost(consumers.Range{Start: gap.Start, End: gap.End})
+			}
 			reader.Seek(gap.End)
 			err = nil
 		case err != nil:

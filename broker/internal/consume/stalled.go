@@ -6,8 +6,8 @@ import (
 
 // WatchProgress finds stalled members of consumer groups: those that own a partition, have got records, and commit
 // none. Such an application may hang while its connection stays alive. Nobody else reads the partition then, so an
-// operator has to know. WatchProgress also makes queues drop delayed records and failed jobs that no longer
-// exist.
+// operator has to know. WatchProgress also makes queues drop the delayed jobs and failed jobs whose records
+// are gone.
 func (cs *Consumers) WatchProgress(now time.Time) {
 	var first time.Time
 	for _, p := range cs.replicas.Partitions.All() {

@@ -36,6 +36,16 @@ func (p *Partition) Missed(start, end uint64) uint64 {
 	return 1
 }
 
+// CountCorrupt returns how many offsets the catalog knows to be corrupt on all replicas.
+func (p *Partition) CountCorrupt() (count uint64) {
+	for _, l := range p.placed().Losses {
+		if !l.Skipped() {
+			count += l.End - l.Start
+		}
+	}
+	return count
+}
+
 // placed returns the catalog's entry for the partition. If the stream is deleted, it returns the entry from when the
 // replica was opened.
 func (p *Partition) placed() *catalog.Partition {

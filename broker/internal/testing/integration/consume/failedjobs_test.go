@@ -4,6 +4,7 @@ package consume_test
 
 import (
 	"bytes"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -21,7 +22,9 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/backup/saved"
 	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -47,8 +50,12 @@ func queueAPIOf(t *testing.T, n *node.Node) queueAPI {
 }
 
 func startFailing(t *testing.T, nodes []*node.Node, options ...client.QueueOption) *failing {
+	return startFailingIn(t, nodes, catalog.StreamSpec{Name: "jobs"}, options...)
+}
+
+func startFailingIn(t *testing.T, nodes []*node.Node, jobs catalog.StreamSpec, options ...client.QueueOption) *failing {
 	f := &failing{T: t, nodes: nodes, api: queueAPIOf(t, nodes[0])}
-	f.jobs = CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs"})
+	f.jobs = CreateOn(t, nodes[0], jobs)
 	LeaderOf(t, nodes, CreateOn(t, nodes[0], catalog.StreamSpec{Name: "dead"}))
 	var err error
 	f.client, err = client.Connect(t.Context(), nodes[0].Addr().String())
@@ -295,6 +302,116 @@ func TestFailedJobsEndWithTheirRecords(t *testing.T) {
 	}
 	f.publish(client.Message{Subject: "jobs.new", Key: []byte("new")})
 	f.next("new") // the worker gets no error for the loss
+}
+
+func TestCorruptFailedJobsAreLost(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.HotMemory = 1 })
+	f := startFailing(t, []*node.Node{n})
+	f.fail("erased", "first-corrupt", "stays", "second-corrupt")
+	_, err := Operator(n).Erase(Short(t), api.Erase{Stream: f.jobs.ID, Key: []byte("erased")})
+	f.must(err)
+	Erased(t, f.jobs.ID, n)
+	part := ReplicaOn(t, n, f.jobs)
+	for i, key := range []string{"first-corrupt", "second-corrupt"} {
+		time.Sleep(time.Minute) // virtual time, in which the leader finds all records
+		Harm(t, n, part, key)
+		f.list(new(adminv1.ListFailedJobsRequest)) // the first read of the record
+		time.Sleep(time.Minute)
+		if c := f.state(); c.Failed != uint64(2-i) || c.Lost != uint64(1+i) {
+			t.Fatalf("after the loss of %s: %d failed and %d lost", key, c.Failed, c.Lost)
+		}
+	}
+	f.has("failed 2 stays: bad stays")
+}
+
+// A failed job stays until compaction removes its record. It does not hold back the newer record of its key.
+func TestFailedJobsOfCompactedStream(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	f := startFailingIn(t, []*node.Node{n}, catalog.StreamSpec{Name: "jobs", KeepLatest: 1})
+	large := make([]byte, 64<<10) // so that compaction is worth it
+	rand.Read(large)
+	f.publish(client.Message{Subject: "jobs.new", Key: []byte("replaced"), Value: large})
+	f.next("replaced").Reject("bad replaced")
+	f.fail("stays")
+	f.has("failed 0 replaced: bad replaced", "failed 1 stays: bad stays")
+	f.publish(client.Message{Subject: "jobs.new", Key: []byte("replaced"), Value: []byte("newer")})
+	f.next("replaced").Ack()
+	part := ReplicaOn(t, n, f.jobs)
+	Eventually(t, "the replaced job is discarded", func() bool {
+		_, err := part.Raft.SettleBelow(part.Raft.HighWatermark(), false)
+		f.must(err)
+		n.Jobs.CompactOnce(part)
+		return f.state().Failed == 1
+	})
+	f.has("failed 1 stays: bad stays")
+	f.redrive(new(adminv1.RedriveConsumerRequest), 1)
+	f.next("stays").Ack()
+	f.must(f.queue.Flush(Short(t)))
+	if c := f.state(); c.Failed != 0 || c.Lost != 0 || c.Lag.Records != 0 {
+		t.Errorf("the queue: %v", c)
+	}
+}
+
+func TestSeekKeepsFailedJobsBelowIt(t *testing.T) {
+	t.Parallel()
+	f := startFailingAlone(t)
+	f.fail("a", "b")
+	f.has("failed 0 a: bad a", "failed 1 b: bad b")
+	seek := func(offset uint64) {
+		f.must(f.queue.Close())
+		f.publish(client.Message{Subject: "jobs.new", Key: []byte("waits")})
+		to := &adminv1.SeekConsumerRequest_Offset{Offset: offset}
+		_, err := f.api.SeekConsumer(Short(t), &adminv1.SeekConsumerRequest{Consumer: "workers", To: to})
+		f.must(err)
+		f.queue, err = f.client.Queue(Short(t), "workers", "jobs.>")
+		f.must(err)
+	}
+	seek(3)
+	f.has("failed 0 a: bad a", "failed 1 b: bad b")
+	f.redrive(&adminv1.RedriveConsumerRequest{Key: []byte("b")}, 1)
+	f.next("b").Reject("again")
+	f.fail("c") // the redrive has not brought back the skipped job
+	f.has("failed 0 a: bad a", "failed 1 b: again", "failed 3 c: bad c")
+
+	seek(1)
+	f.has("failed 0 a: bad a")
+	f.next("b")
+}
+
+// The failed jobs take several pieces, of which each is sent twice.
+func TestRestoreOfManyFailedJobs(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "jobs", Restoring: true})
+	const count = 20_000
+	if _, err := Operator(n).Restore(t.Context(), api.Restore{Stream: st.ID, End: 4 * count}); err != nil {
+		t.Fatal(err)
+	}
+	want := saved.Consumer{Name: "workers", Config: queueOf("jobs"), Floor: 2 * count}
+	want.Done = []consumers.Range{{Start: 2*count + 1, End: 4 * count}}
+	for i := range uint64(count) {
+		want.Failed = append(want.Failed, consumers.Range{Start: 4*i + 1, End: 4*i + 2})
+	}
+	for _, data := range want.Pieces() {
+		for range 2 {
+			piece, err := saved.Decode(data)
+			if err == nil {
+				err = n.Consumers.Restore(t.Context(), st, 0, piece)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	var state consumers.State
+	if err := state.Restore(consume.Of(ReplicaOn(t, n, st)).Snapshot()); err != nil {
+		t.Fatal(err)
+	}
+	if got := saved.Of(state.Consumer(want.Name)); !want.Same(*got) {
+		t.Errorf("the queue is at %d, with the acks %v and %d failed jobs", got.Floor, got.Done, len(got.Failed))
+	}
 }
 
 func TestQueueDiscardsFailedJobs(t *testing.T) {
