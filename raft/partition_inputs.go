@@ -10,12 +10,14 @@ import (
 )
 
 // An input is a partition that a consumer reads, and whose results are stored here. The leader learns the consumer's
-// progress from the input's leader, in a query that the caller carries out. It needs the progress for two things:
+// progress from the input's leader, in a query that the caller carries out. It needs the progress for three things:
 //
 //   - It releases the pins of finished records. It notes the progress before that, so a record that is unfinished in the
 //     noted progress has lost no pin, and its result is new.
 //   - A result of any other record without a pin may be late. But the record may also have been delivered again since
 //     the progress was noted. So the batch waits for the next query, and is refused only if that confirms the end.
+//   - A result with a pin of another generation waits for a query too, unless the noted progress is of its own
+//     generation. If the answer has yet another one, the worker has missed a seek, and its result is late.
 
 // inputs is what the leader knows of its inputs in the current term. Partition.mu guards it.
 type inputs struct {
@@ -43,19 +45,16 @@ type waitingBatch struct {
 // awaitInputLocked makes a batch wait if it has a result that may be late, and reports whether it did.
 func (p *Partition) awaitInputLocked(pend *Pending, records []sourced) bool {
 	var doubted []sourced
-	var first sources.Ref
+	var first *sources.Ref
 	for _, r := range records {
-		if r.verdict != sources.Unknown {
+		if !p.inputs.doubts(&r) {
 			continue
 		}
-		if noted := p.inputs.noted[r.ref.Key]; noted != nil && !noted.Ended.Has(r.sequence) {
-			continue
+		if first == nil {
+			first = new(*r.ref) // the caller reuses its memory
 		}
-		if len(doubted) == 0 {
-			first = *r.ref
-		}
-		if r.ref.Key == first.Key { // the other sources have their turn when the batch is sent again
-			r.ref = &first // the caller reuses its memory
+		if *r.ref == *first { // the other sources have their turn when the batch is sent again
+			r.ref = first
 			doubted = append(doubted, r)
 		}
 	}
@@ -67,6 +66,15 @@ func (p *Partition) awaitInputLocked(pend *Pending, records []sourced) bool {
 	in.waiting = append(in.waiting, waitingBatch{pending: pend, number: in.arrived, source: first.Key, records: doubted})
 	p.cfg.SourcesDue()
 	return true
+}
+
+// doubts reports whether only a new query can decide on a result.
+func (in *inputs) doubts(r *sourced) bool {
+	if r.verdict != sources.Unknown {
+		return r.verdict == sources.Moved
+	}
+	noted := in.noted[r.ref.Key]
+	return noted == nil || noted.Ended.Has(r.sequence)
 }
 
 // Input describes a source that is a consumer.
@@ -132,7 +140,10 @@ func (q InputQuery) Answer(progress sources.Progress, keep bool) {
 		p.inputs.noted = make(map[sources.Key]*notedProgress)
 	}
 	p.inputs.noted[q.source] = &notedProgress{Progress: progress, before: q.before, released: keep && progress.Generation == 0}
-	q.refuseLocked(ErrSourceFinished, time.Millisecond, progress.Ended.Has)
+	q.refuseLocked(ErrSourceFinished, time.Millisecond, func(r *sourced) bool {
+		missedSeek := r.verdict == sources.Moved && r.ref.Generation != progress.Generation
+		return missedSeek || progress.Ended.Has(r.sequence)
+	})
 }
 
 // inputRetry is how long a client waits before it sends a batch again whose query has failed.
@@ -143,12 +154,12 @@ const inputRetry = 100 * time.Millisecond
 func (q InputQuery) Fail(final bool) {
 	q.p.mu.Lock()
 	defer q.p.mu.Unlock()
-	q.refuseLocked(ErrSourceSilent, inputRetry, func(uint64) bool { return final })
+	q.refuseLocked(ErrSourceSilent, inputRetry, func(*sourced) bool { return final })
 }
 
-// refuseLocked answers the batches that wait for the query. The records whose sequences are refused get reason. A batch
+// refuseLocked answers the batches that wait for the query. The records that are refused get reason. A batch
 // without any may be sent again after a delay.
-func (q InputQuery) refuseLocked(reason error, delay time.Duration, refused func(sequence uint64) bool) {
+func (q InputQuery) refuseLocked(reason error, delay time.Duration, refused func(*sourced) bool) {
 	p := q.p
 	p.inputs.waiting = slices.DeleteFunc(p.inputs.waiting, func(w waitingBatch) bool {
 		if w.source != q.source || w.number > q.arrived {
@@ -156,7 +167,7 @@ func (q InputQuery) refuseLocked(reason error, delay time.Duration, refused func
 		}
 		var refusal *SourceError
 		for i := range w.records {
-			if r := &w.records[i]; refused(r.sequence) {
+			if r := &w.records[i]; refused(r) {
 				refusal = refusal.with(reason, r)
 			}
 		}

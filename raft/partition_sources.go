@@ -64,7 +64,7 @@ type sourced struct {
 	ref           *sources.Ref
 	sequence, tag uint64
 	verdict       sources.Verdict
-	offset        storage.Offset // with sources.Stored
+	offset        storage.Offset // with sources.Stored and sources.Moved
 }
 
 // checkSourcesLocked returns the records of a batch that have a source, with their verdicts. refs is Pending.Sources.
@@ -80,6 +80,9 @@ func (p *Partition) checkSourcesLocked(c *wire.Conditions, refs []sources.Ref) [
 		}
 		r := sourced{index: uint32(i), ref: &refs[o.Source-1], sequence: o.Sequence, tag: o.Tag}
 		verdict, offset := p.state.sources.Check(r.ref, r.sequence, r.tag)
+		if verdict == sources.Moved && p.inputs.noted[r.ref.Key] != nil {
+			verdict = p.inputs.noted[r.ref.Key].Decide(r.ref, r.sequence)
+		}
 		r.verdict = verdict
 		r.offset = storage.Offset(offset)
 		if verdict == sources.Stored && p.cfg.Lost != nil && p.cfg.Lost(r.offset) {

@@ -25,6 +25,7 @@ type sourceScript struct {
 	*scriptedRaft
 	term     storage.Term
 	attempts int
+	seeks    uint64 // of the consumer, as far as its worker knows
 }
 
 func (s *sourceScript) results(sequences ...uint64) *Pending {
@@ -34,7 +35,7 @@ func (s *sourceScript) results(sequences ...uint64) *Pending {
 		names = append(names, fmt.Sprint(s.attempts, "/", sequence))
 	}
 	pend := named(names...)
-	pend.Sources = []sources.Ref{workerSource}
+	pend.Sources = []sources.Ref{{Key: workerSource.Key, Generation: workerSource.Generation + s.seeks}}
 	for _, sequence := range sequences {
 		pend.If.Origins = append(pend.If.Origins, wire.Origin{Source: 1, Sequence: sequence, Tag: 1})
 	}
@@ -110,6 +111,27 @@ func TestLateResultNeedsNewerQuery(t *testing.T) {
 	s.query().Answer(ended(3), false) // 0 was redriven
 	s.wantRefused(ErrSourceFinished, 2)
 	s.store(2, 0)
+}
+
+// A seek leaves the failed job 0 in place, and delivers 1 again. The results arrive before the leader knows of the seek.
+func TestResultsAfterSeek(t *testing.T) {
+	s := &sourceScript{scriptedRaft: scripted(t, 1), term: 1}
+	s.store(0, 1)
+	s.query().Answer(ended(), false)
+	s.seeks++
+	moved := sources.Progress{Generation: 8, Carried: 1}
+	s.park(0, 1)
+	s.query().Answer(moved, false)
+	wantErr(t, s.answered(1)[0].Err, ErrUndecided)
+	wantDuplicates(t, s.offer(s.results(0, 1)), DuplicateRecord{0, 0})
+	s.store(1)
+	must(t, s.p.applySourceCommands(slices.Concat(s.p.Releases()...)))
+	wantDuplicates(t, s.offer(s.results(0, 1)), DuplicateRecord{0, 0}, DuplicateRecord{1, 2})
+
+	s.seeks-- // a worker that has missed the seek
+	s.park(1)
+	s.query().Answer(moved, false)
+	s.wantRefused(ErrSourceFinished, 0)
 }
 
 func TestNewLeaderAsksAgain(t *testing.T) {

@@ -84,5 +84,6 @@
 //	8        there is a fence                                                                its Revision
 //	9        there is a start                                                                the starts: Change, Offset
 //	10       a queue has failed jobs or DiscardFailed,  failed Ranges | reopened Ranges |
-//	         or was redriven                            redrives | Reasons
+//	         was redriven, or has carried failed jobs   redrives | Carried | Reasons
+//	         through its last seek
 package consumers

@@ -31,6 +31,7 @@ type failedJobs struct {
 	reasons  []Reason // the oldest first, without overlap; all within kept
 	reopened ranges   // the records that a redrive has reopened; none is done
 	redrives uint64   // how many commands have reopened records
+	carried  uint64   // see Carried
 }
 
 // Reason says why the jobs of a range have failed.
@@ -53,6 +54,10 @@ func (c *Consumer) CountFailed(r Range) uint64 { return c.jobs.kept.count(r) }
 
 // HasFailed reports whether the queue has failed jobs.
 func (c *Consumer) HasFailed() bool { return len(c.jobs.kept) > 0 }
+
+// Carried returns the offset after the failed jobs that the last seek has left in place, or 0. Below it, the queue
+// delivers only what a redrive reopens.
+func (c *Consumer) Carried() uint64 { return c.jobs.carried }
 
 // FullOfFailed reports whether the queue has reached MaxFailedRanges, and so takes no later records.
 func (c *Consumer) FullOfFailed() bool { return len(c.jobs.kept) >= MaxFailedRanges }
@@ -259,14 +264,18 @@ func (j *failedJobs) limitReasons() {
 func (j *failedJobs) below(offset uint64) failedJobs {
 	rest := failedJobs{kept: slices.Clone(j.kept), reasons: j.reasons}
 	rest.remove(setOf([]Range{{offset, math.MaxUint64}}))
+	if n := len(rest.kept); n > 0 {
+		rest.carried = rest.kept[n-1].End
+	}
 	return rest
 }
 
-func (j *failedJobs) used() bool { return len(j.kept) > 0 || j.redrives > 0 }
+func (j *failedJobs) used() bool { return len(j.kept) > 0 || j.redrives > 0 || j.carried > 0 }
 
 func appendFailedJobs(b []byte, j *failedJobs) []byte {
 	b = appendRanges(appendRanges(b, j.kept), j.reopened)
 	b = binary.AppendUvarint(b, j.redrives)
+	b = binary.AppendUvarint(b, j.carried)
 	b = binary.AppendUvarint(b, uint64(len(j.reasons)))
 	for _, why := range j.reasons {
 		for _, n := range []uint64{why.Start, why.End - why.Start, uint64(why.Deliveries)} {
@@ -283,6 +292,7 @@ func (d *decoder) failedJobs(c *Consumer) {
 	j.kept = d.ranges()
 	j.reopened = d.ranges()
 	j.redrives = d.number()
+	j.carried = d.number()
 	for range d.count() {
 		j.reasons = append(j.reasons, d.reason())
 	}

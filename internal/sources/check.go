@@ -12,9 +12,10 @@ const (
 	Finished                // its work is finished, so it is not needed
 	Conflict                // its import has stored another record with this sequence
 	Unknown                 // a pin with its sequence may have been released: it is new only if its input is unfinished
+	Moved                   // the partition has stored it for another generation: Progress.Decide says whether that counts
 )
 
-// Check returns the verdict on a record. With Stored and Conflict, offset is that of the stored record.
+// Check returns the verdict on a record. With Stored, Conflict and Moved, offset is that of the stored record.
 func (t *Table) Check(ref *Ref, sequence, tag uint64) (v Verdict, offset uint64) {
 	s := t.find(ref.Key)
 	if s == nil {
@@ -26,17 +27,17 @@ func (t *Table) Check(ref *Ref, sequence, tag uint64) (v Verdict, offset uint64)
 	}
 	s.pins.ascend(from, func(p Pin) bool {
 		switch {
-		case p.Sequence != sequence:
-		case p.Tag != tag && ref.IsImport():
-			v = Conflict
+		case p.Sequence != sequence, p.Tag != tag && !ref.IsImport():
+			return false
 		case p.Tag != tag:
+			v = Conflict
 		case p.Generation == 0 || p.Generation == ref.Generation:
 			v = Stored
 		default:
-			return true // a pin of another generation
+			v = Moved
 		}
 		offset = p.Offset
-		return false
+		return v == Moved // the next pin may be of this generation
 	})
 	switch {
 	case v != New:
@@ -47,6 +48,17 @@ func (t *Table) Check(ref *Ref, sequence, tag uint64) (v Verdict, offset uint64)
 		return Unknown, 0
 	}
 	return New, 0
+}
+
+// Decide returns the verdict on a record that is Moved. It stays Moved unless the progress is of the record's generation.
+func (p *Progress) Decide(ref *Ref, sequence uint64) Verdict {
+	switch {
+	case p.Generation != ref.Generation:
+		return Moved
+	case sequence < p.Carried:
+		return Stored
+	}
+	return Unknown
 }
 
 // Limit returns the limit of pins that a source has reached, or 0 if it may have more.

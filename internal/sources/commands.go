@@ -19,6 +19,12 @@ const (
 type Progress struct {
 	Generation uint64      // 0: the consumer does not exist there
 	Ended      offsets.Set // the records that it has finished
+	Carried    uint64      // below this sequence, the generation only continues the work of earlier ones
+}
+
+// outdates reports whether a pin is of another generation, and does not count for this one.
+func (p *Progress) outdates(pin Pin) bool {
+	return pin.Generation != 0 && pin.Generation != p.Generation && pin.Sequence >= p.Carried
 }
 
 // maxReleased is how many ranges one release has. With it, a command has less than 512 KiB.
@@ -48,7 +54,7 @@ func (t *Table) Release(k Key, progress Progress, before uint64) (commands [][]b
 		case p.Offset >= before:
 		case len(rest) > 0 && rest[0].Start <= p.Sequence:
 			ended.Append(rest[0])
-		case p.outdatedBy(progress.Generation):
+		case progress.outdates(p):
 			outdated = true
 		}
 		return true
@@ -57,15 +63,12 @@ func (t *Table) Release(k Key, progress Progress, before uint64) (commands [][]b
 		n := min(len(ended), maxReleased)
 		b := binary.AppendUvarint(k.append([]byte{opRelease}), before)
 		b = binary.AppendUvarint(b, progress.Generation)
+		b = binary.AppendUvarint(b, progress.Carried)
 		commands = append(commands, appendSet(b, ended[:n]))
 		ended = ended[n:]
 		outdated = false
 	}
 	return commands
-}
-
-func (p Pin) outdatedBy(generation uint64) bool {
-	return p.Generation != 0 && p.Generation != generation
 }
 
 // Finish returns the command that raises Finished of an import. end is where the partition ends: a finished record
@@ -123,11 +126,10 @@ func (t *Table) Apply(commands []byte) error {
 func (t *Table) release(d *decoder) {
 	s := t.find(d.key())
 	before := d.number()
-	generation := d.number()
-	ended := d.set()
+	progress := Progress{Generation: d.number(), Carried: d.number(), Ended: d.set()}
 	if d.err == nil && s != nil {
 		t.unpin(s, func(p Pin) bool {
-			return p.Offset < before && (p.outdatedBy(generation) || ended.Has(p.Sequence))
+			return p.Offset < before && (progress.outdates(p) || progress.Ended.Has(p.Sequence))
 		})
 	}
 }

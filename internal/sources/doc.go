@@ -13,7 +13,8 @@
 // finished. So whatever delivers a record again needs no rule here: a seek, a redrive, a restore, a recovery.
 //
 // A consumer's generation changes with each seek. A pin counts only for its generation, because results are stored
-// again after a seek. A pin from a backup has generation 0, and counts for all.
+// again after a seek. The exception are the failed jobs that a seek leaves in place (Progress.Carried), which only the
+// input's leader knows. A pin from a backup has generation 0, and counts for all.
 //
 // # Format
 //
@@ -26,7 +27,7 @@
 //	Table     a list of Saved, from the source that has been unused longest
 //	Page      a list of Saved, by their keys
 //	Commands  any number of:
-//	  1 release | Key | Before | Generation | ranges, each: Start, minus the end of the range before | Length
+//	  1 release | Key | Before | Generation | Carried | ranges, each: Start, minus the end of the range before | Length
 //	  2 forget  | Key | Before
 //	  3 finish  | Key | Finished | Digest string | End
 //	  4 restore | Saved

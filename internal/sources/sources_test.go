@@ -85,14 +85,14 @@ func TestReleaseKeepsNewerPins(t *testing.T) {
 	p.store(workers, 1)
 	p.store(moved, 2)
 	p.apply(slices.Concat(release, forget)...)
-	p.want(workers, 1, Unknown, Stored, New)
-	p.want(moved, 1, Unknown, New, Stored)
+	p.want(workers, 1, Unknown, Stored, Moved)
+	p.want(moved, 1, Unknown, Moved, Stored)
 }
 
 func TestSeekAndRemoval(t *testing.T) {
 	p := &partition{t: t}
 	p.store(workers, 0, 1)
-	p.want(Ref{Key: workers.Key, Generation: 8}, 1, New, New)
+	p.want(Ref{Key: workers.Key, Generation: 8}, 1, Moved, Moved, New)
 	p.release(8)
 	p.want(workers, 1, Unknown, Unknown, New)
 	if p.consumers.pins != 0 {
@@ -233,9 +233,9 @@ func TestGoldenBytes(t *testing.T) {
 	for want, got := range map[string][]byte{
 		"02" + key + "0000282a00" + "02" + "05" + "0100000000000000" + "0728" + "a702" + "0100000000000000" + "0729" +
 			"02ca978112ca1bbdcafac231b39a23dc4d" + "09" + "0373756d" + "00000000": p.Append(nil),
-		"01" + key + "2a07" + "010006": p.Release(workers.Key, Progress{Generation: 7, Ended: offsets.Set{span(0, 6)}}, 42)[0],
-		"02" + key + "2a":              p.Release(workers.Key, Progress{}, 42)[0],
-		"03" + key + "09017805":        Finish(workers.Key, 9, []byte("x"), 5),
+		"01" + key + "2a0700" + "010006": p.Release(workers.Key, Progress{Generation: 7, Ended: offsets.Set{span(0, 6)}}, 42)[0],
+		"02" + key + "2a":                p.Release(workers.Key, Progress{}, 42)[0],
+		"03" + key + "09017805":          Finish(workers.Key, 9, []byte("x"), 5),
 		"01" + key + "07" + "01" + "030005" + "0100000000000000": (&Marks{
 			Sources: []Ref{workers}, Records: []Mark{{Record: 3, Sequence: 5, Tag: 1}}}).Append(nil),
 	} {

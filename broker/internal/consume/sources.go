@@ -65,6 +65,7 @@ func (cs *Consumers) endedHere(ctx context.Context, r endedRequest) (page endedP
 	}
 	ended := c.Ended(r.From, endedPageRanges)
 	page.Generation = p.generationOf(c)
+	page.Carried = c.Carried()
 	page.More = len(ended) == endedPageRanges
 	for _, r := range ended {
 		page.Ended.Append(offsets.Range(r))
@@ -106,6 +107,7 @@ func (cs *Consumers) progressOf(ctx context.Context, key sources.Key) (progress 
 			return progress, errInputMoved
 		}
 		progress.Generation = page.Generation
+		progress.Carried = page.Carried
 		for _, ended := range page.Ended {
 			progress.Ended.Append(ended)
 		}

@@ -281,6 +281,58 @@ func TestForwardOfFailedJob(t *testing.T) {
 	b.awaitPins(1, 0)
 }
 
+// A seek leaves a failed job in place, and its results with it.
+func TestForwardOfFailedJobAfterSeek(t *testing.T) {
+	b := startBooks(t)
+	b.add("", "failing", 0)
+	b.add("", "half", 0)
+	b.join()
+	d := b.next("failing")
+	b.half(d, "debit")
+	d.Reject("the credit is refused")
+	b.half(b.next("half"), "half")
+	api := adminv1.NewQueueServiceClient(Administer(t, b.node).Conn)
+	Eventually(t, "the job has failed", func() bool {
+		got, err := api.ListFailedJobs(b.ctx, &adminv1.ListFailedJobsRequest{Consumer: "workers"})
+		b.must(err)
+		return len(got.Jobs) == 1
+	})
+	b.seek(2)
+	b.add("", "later", 0)
+	b.forward(b.next("later"), "later")
+	b.awaitPins(1, 1)
+	b.passWindow()
+	b.restart()
+	b.join()
+	b.redrive()
+	b.forward(b.next("failing"), "debit again", "credit")
+	b.wantLedger("debit", "half", "later", "credit")
+	b.awaitPins(1, 0)
+}
+
+// A worker that holds a job stores its results, even if the record has expired. One that has lost the job does not:
+// the queue has continued, so they could follow those of a newer record with the key.
+func TestForwardOfExpiredJob(t *testing.T) {
+	b := startBooks(t)
+	for _, key := range []string{"held", "lost"} {
+		_, err := b.Publish(b.ctx, client.Message{Subject: "jobs", Key: []byte(key), Value: []byte(key), TTL: time.Hour})
+		b.must(err)
+	}
+	b.add("lost", "newer", 0)
+	b.join(client.AckWait(10 * time.Hour))
+	held, lost := b.next("held"), b.next("lost")
+	b.ahead.Add(int64(2 * time.Hour))
+	lost.Extend(time.Millisecond)
+	b.forward(b.next("newer"), "newer")
+	b.awaitPins(1, 0)
+	b.forward(held, "held")
+	b.must(lost.Forward(b.ctx, entries("lost")...))
+	if err := b.queue.Flush(b.ctx); !errors.Is(err, client.ErrNotHeld) {
+		t.Errorf("the ack of the lost job: %v", err)
+	}
+	b.wantLedger("newer", "held")
+}
+
 // The queue has finished a dead letter, and the ledger knows that. After a redrive, its results still are not late.
 func TestForwardOfDeadLetter(t *testing.T) {
 	b := startBooks(t)
