@@ -58,6 +58,9 @@ func (r *trial) failedWork() {
 	r.finally(func() {
 		f.awaitDone()
 		f.checkCount()
+		if pick(false, true) {
+			f.seekPastFailed()
+		}
 		f.redriveAll()
 		f.finish(f.checkNoneDropped())
 		r.awaitDelivered(f.inputs, f.acked, billed)
@@ -261,6 +264,16 @@ func (f *failing) checkCount() {
 			return err
 		})
 	})
+}
+
+// seekPastFailed begins a new generation of a queue without lag. That must repeat no result.
+func (f *failing) seekPastFailed() {
+	for _, job := range f.jobs {
+		if job.doubtful { // the seek would skip it if its redrive arrived just before
+			return
+		}
+	}
+	f.seek(admin.ToNext())
 }
 
 // redriveAll fixes the workers, and redrives all failed jobs with one call.

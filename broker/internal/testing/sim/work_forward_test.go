@@ -265,8 +265,8 @@ func (f *forwarding) triedAll() bool {
 	return true
 }
 
-// checkResults checks that each result is stored, and at most once in a generation. A generation that a seek has ended
-// stops no late worker, so there only the attempts before the seek count.
+// checkResults checks that each result is stored once, or after seekAround at most once in a generation. A generation
+// that such a seek has ended stops no late worker, so there only the attempts before the seek count.
 func (f *forwarding) checkResults(inputs ledger) {
 	type result struct {
 		input place
@@ -284,7 +284,10 @@ func (f *forwarding) checkResults(inputs ledger) {
 			if !ok {
 				continue
 			}
-			v := version{result{a.input, index}, a.generation}
+			v := version{result: result{a.input, index}}
+			if f.firstSeek != notYet {
+				v.generation = a.generation
+			}
 			stored[v.result] = true
 			outdated := a.generation != last[a.input.partition] && a.answered.After(f.firstSeek)
 			if outdated || f.mayRepeat[a.input] {

@@ -33,6 +33,7 @@ var planted = []struct {
 	{"repeat-imported-lines", regexp.MustCompile(`\[repeated\].*`), "-mode safety -work import"},
 	{"drop-failed-jobs", regexp.MustCompile(`\[dropped\].*`), "-mode safety -work failed"},
 	{"finish-failed-jobs", regexp.MustCompile(`\[repeated\].*`), "-mode safety -work failed"},
+	{"seek-forgets-results", regexp.MustCompile(`\[repeated\].*`), "-mode safety -work failed"},
 }
 
 // plantedEdits put all faults into one build. The environment variable PLANTED turns one on.
@@ -66,6 +67,7 @@ var plantedEdits = []edit{
 		`if consumers.Planted == "drop-failed-jobs" { return false }`),
 	// The outputs learn that failed jobs have ended, and forget their results.
 	{file: "internal/consumers/planted.go", new: "package consumers\nimport \"os\"\nvar Planted = os.Getenv(\"PLANTED\")\n"},
+	atStart("internal/consumers/failedjobs.go", "(c *Consumer) Carried() uint64", `if Planted == "seek-forgets-results" { return 0 }`),
 	{file: "internal/consumers/ended.go", old: "kept := c.jobs.kept", new: `kept := c.jobs.kept; if Planted == "finish-failed-jobs" { kept = nil }`},
 }
 
