@@ -160,6 +160,18 @@ func TestInputDoesNotAnswer(t *testing.T) {
 	s.store(4)
 }
 
+// A source at its limit takes no new result, but still recognises a stored one.
+func TestSourceIsFull(t *testing.T) {
+	s := &sourceScript{scriptedRaft: scripted(t, 1), term: 1}
+	marks := sources.Marks{Sources: []sources.Ref{workerSource}}
+	for i := range uint32(sources.MaxUnfinished) {
+		marks.Records = append(marks.Records, sources.Mark{Record: i, Sequence: uint64(i), Tag: 1})
+	}
+	s.p.state.sources.Store(&marks, 0)
+	wantErr(t, s.offer(s.results(sources.MaxUnfinished)), ErrSourceFull)
+	wantDuplicates(t, s.offer(s.results(5)), DuplicateRecord{0, 5})
+}
+
 // Another input has the same ids, so they must not answer first.
 func TestImportVerdictBeforeIDs(t *testing.T) {
 	s := scripted(t, 1)

@@ -5,6 +5,7 @@ package test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
@@ -73,9 +74,12 @@ func TestUpgradeWhileFormat20IsKept(t *testing.T) {
 func TestRollback(t *testing.T) {
 	u := startUpgrade(t, newPreviousCluster(t))
 	backups := t.TempDir()
+	u.Tidewire("stream", "create", "jobs", "--replicas", "3")
+	u.Tidewire("stream", "create", "results", "--replicas", "3")
 
 	u.restartAll(u.today, fmt.Sprint("TIDEWIRE_CLUSTER_MAX_FORMAT=", previousFormat))
 	u.publishAndConsume("after the upgrade")
+	u.importAndForward("new nodes")
 	u.Tidewire("consumer", "pause", "readers")
 	u.Tidewire("consumer", "resume", "readers")
 	u.Tidewire("backup", "create", backups, "--stream", "fresh")
@@ -88,6 +92,7 @@ func TestRollback(t *testing.T) {
 
 	u.restartAll(u.old)
 	u.publishAndConsume("after the rollback")
+	u.importAndForward("old nodes")
 	target := harness.NewServer(t, harness.Config{Binary: u.old}).Address()
 	u.runOld(target, "backup", "restore", backups, "--replicas", "1")
 	u.says(u.runOld(target, "sub", "fresh", "--from", "first", "--no-follow"), "after the upgrade")
@@ -95,6 +100,12 @@ func TestRollback(t *testing.T) {
 	u.restartAll(u.today)
 	u.awaitNewestFormat()
 	u.publishAndConsume("after the second upgrade")
+	u.importAndForward("new format")
+	const results = "new nodes\nold nodes\nnew format\n"
+	if got := u.Tidewire("sub", "results", "--from", "first", "--no-follow"); got != results {
+		t.Errorf("the results are %q, want %q", got, results)
+	}
+	u.says(u.Tidewire("consumer", "redrive", "workers", "--yes"), "1 failed job was redriven")
 	u.finish("rollback to the previous release")
 }
 
@@ -236,6 +247,36 @@ func (u *upgrade) publishAndConsume(value string) {
 	}
 	if err := in.CommitAll(u.ctx); err != nil {
 		u.t.Fatal(err)
+	}
+}
+
+// importAndForward uses the features that write other data in the newest format. It imports two jobs twice, rejects
+// the first one, and forwards the second one twice.
+func (u *upgrade) importAndForward(value string) {
+	u.t.Helper()
+	for range 2 {
+		pub := []string{u.today, "pub", "jobs", "--id", value, "--server", u.Addresses()}
+		harness.Command{Args: pub, Stdin: "rejected\n" + value + "\n"}.Run(u.t)
+	}
+	q, err := u.client.Queue(u.ctx, "workers", "jobs")
+	if err != nil {
+		u.t.Fatal(err)
+	}
+	defer q.Close()
+	for job, err := range q.All(u.ctx) {
+		if err != nil {
+			u.t.Fatal(err)
+		}
+		if string(job.Value) == "rejected" {
+			job.Reject("on purpose")
+			continue
+		}
+		result := client.Message{Subject: "results", Value: job.Value}
+		_, err = u.client.Publish(u.ctx, job.Input().Result(0, result))
+		if err := errors.Join(err, job.Forward(u.ctx, result), q.Flush(u.ctx)); err != nil {
+			u.t.Fatal(err)
+		}
+		return
 	}
 }
 

@@ -19,8 +19,12 @@ func sourceRefusal(e *raft.SourceError) *wire.Error {
 	case errors.Is(e, raft.ErrSourceFull):
 		we.Code = wire.CodeLimit
 		we.Value = uint64(e.Limit)
-		we.Message = fmt.Sprintf("the partition remembers %d records of unfinished work, so it takes no more from %v: "+
-			"finish that work, or redrive or discard failed jobs", e.Limit, e.Source)
+		remedy := "finish that work, or redrive or discard failed jobs"
+		if e.Source.IsImport() {
+			remedy = "store its progress first"
+		}
+		we.Message = fmt.Sprintf("the partition remembers %d records of unfinished work, so it takes no more from %v: %s",
+			e.Limit, e.Source, remedy)
 	case errors.Is(e, raft.ErrSourceSilent):
 		we.Code = wire.CodeUndecided
 		we.Value = 0

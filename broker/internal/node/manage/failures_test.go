@@ -96,10 +96,15 @@ func failJobs(connect func() *WireClient, st *catalog.Stream, jobs uint64, dead 
 
 func TestQueueFailuresAreCounted(t *testing.T) {
 	t.Parallel()
-	for _, x := range []struct{ dead, kind, finding string }{
-		{"", diagnose.Dropped, "consumer-dropping"}, {"dead", diagnose.DeadLettered, "consumer-dead-letters"},
+	for _, x := range []struct {
+		dead, kind, finding string
+		format              int
+	}{
+		{"", diagnose.Dropped, "consumer-dropping", catalog.FloorFormat},
+		{"", diagnose.Dropped, "consumer-dropping", catalog.NewestFormat},
+		{"dead", diagnose.DeadLettered, "consumer-dead-letters", catalog.NewestFormat},
 	} {
-		n := StartNode(t, t.TempDir(), ServeNATS, dropsJobs)
+		n := StartNode(t, t.TempDir(), ServeNATS, func(c *env.Config) { c.MaxFormat = x.format })
 		st := CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 		if x.dead != "" {
 			CreateOn(t, n, catalog.StreamSpec{Name: "dead", Subjects: []string{"dead", "$JS.EVENT.ADVISORY.CONSUMER.>"}})
@@ -115,9 +120,35 @@ func TestQueueFailuresAreCounted(t *testing.T) {
 			c.Say(fmt.Sprintf("PUB %s %d\r\n%s\r\n", reply, len(verb), verb))
 			elapse(time.Second)
 		}
-		wantCounts(t, n, map[string]uint64{"redelivered mail": 8, x.kind + " mail": 4, "redelivered orders.js": 3, x.kind + " orders.js": 2})
+		counts := map[string]uint64{"redelivered mail": 8, "redelivered orders.js": 3, x.kind + " orders.js": 2}
 		verb := strings.ReplaceAll(x.kind, "_", "-")
-		wantFinding(t, n, x.finding, "mail has "+verb+" 4 records", "no address in orders", "orders.js has "+verb+" 2 records")
+		wantFinding(t, n, x.finding, "orders.js has "+verb+" 2 records")
+		if x.dead == "" && x.format == catalog.NewestFormat { // only the NATS consumer drops jobs, as in JetStream
+			wantFailedJobs(t, n, 4)
+		} else {
+			wantFailedJobs(t, n, 0)
+			counts[x.kind+" mail"] = 4
+			wantFinding(t, n, x.finding, "mail has "+verb+" 4 records", "no address in orders")
+		}
+		wantCounts(t, n, counts)
+	}
+}
+
+// wantFailedJobs checks the sum of the metric tidewire_consumer_failed_jobs.
+func wantFailedJobs(t *testing.T, n *node.Node, want float64) {
+	t.Helper()
+	families, err := n.Metrics.Gatherer().Gather()
+	got := 0.0
+	for _, family := range families {
+		if family.GetName() != "tidewire_consumer_failed_jobs" {
+			continue
+		}
+		for _, series := range family.Metric {
+			got += series.Gauge.GetValue()
+		}
+	}
+	if err != nil || got != want {
+		t.Errorf("the metric counts %v failed jobs, want %v: %v", got, want, err)
 	}
 }
 
