@@ -140,7 +140,7 @@ type record struct {
 	delay      int64   // see Delay
 	deliveries uint32  // including the current one
 	begun      bool    // the worker has said that it processes the record
-	dead       bool    // it becomes a dead letter
+	dead       bool    // it becomes a dead letter or a failed job
 }
 
 // NewQueue returns the queue of a consumer. The caller must make a new one when the consumer seeks.

@@ -182,7 +182,7 @@ func (q *Queue) failUnanswered(i int, now int64, reason string) {
 	q.fail(i, now, now, reason)
 }
 
-// deadLetter makes live[i] a dead letter.
+// deadLetter makes live[i] a dead letter or a failed job.
 func (q *Queue) deadLetter(i int, reason string) {
 	r := &q.live[i]
 	q.unassign(r)

@@ -179,7 +179,7 @@ func (s *jobSearch) findJobs(ctx context.Context) error {
 			break
 		}
 		err = s.readRanges(ctx, jobs, func(rec *replica.Record) (more bool) {
-			if rec.Offset >= end || !s.goesOn(rec.Offset) {
+			if rec.Offset >= end || !s.continuesAt(rec.Offset) {
 				return false
 			}
 			why := reasons.Of(rec.Offset)
@@ -222,7 +222,7 @@ func (s *jobSearch) findLetters(ctx context.Context) (failed error) {
 		all.Start = s.nextUnprocessed(tracker.name, all.Start)
 	}
 	err := s.readRanges(ctx, []consumers.Range{all}, func(rec *replica.Record) (more bool) {
-		if !s.goesOn(rec.Offset) {
+		if !s.continuesAt(rec.Offset) {
 			return false
 		}
 		if string(rec.Subject) != r.DeadLetter {
@@ -245,8 +245,8 @@ func (s *jobSearch) findLetters(ctx context.Context) (failed error) {
 	return errors.Join(err, failed)
 }
 
-// goesOn reports whether the search continues with the record at an offset. If not, the next request begins there.
-func (s *jobSearch) goesOn(offset uint64) bool {
+// continuesAt reports whether the search continues with the record at an offset. If not, the next request begins there.
+func (s *jobSearch) continuesAt(offset uint64) bool {
 	r := s.request
 	counts := r.Action == api.CountJobs || r.Action == api.GroupJobs
 	atLimit := !counts && s.page.Count >= r.Limit

@@ -9,7 +9,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
-	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/record/offsets"
@@ -112,11 +111,8 @@ func consumerOf(state *catalog.State, s wire.Source) (*catalog.Stream, *scope.Co
 	if st == nil || state.Stream(st.Name) != st || int(s.Partition) >= len(st.Partitions) {
 		return nil, nil
 	}
-	c := state.Consumers.Reading(s.Consumer, st.ForConsumers())
-	if c == nil {
-		return nil, nil
-	}
-	return st, consume.ScopeOf(&c.Config)
+	c, _ := scopeOfSource(state, sources.Key{Consumer: s.Consumer, Stream: st.Name})
+	return st, c
 }
 
 // CouldName predicts whether the stream of a subject accepts a source from the client without a refusal or a delay. It

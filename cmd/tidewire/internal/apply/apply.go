@@ -38,8 +38,8 @@ tidewire export writes such a file. Each section may be missing:
 A stream has the keys ` + streamKeys() + `. A consumer has filter (one or
 a list), expire and from (first or next). With kind: queue, it also has ack_wait,
 max_deliveries, backoff, dead_letter and discard_failed. A quota has the limits of
-tidewire quota set. A missing key means its default, but a stream keeps its partitions and replicas. A consumer
-can gain filters; only tidewire consumer edit removes one.
+tidewire quota set. A missing key means its default, but a stream keeps its partitions and
+replicas. A consumer can gain filters; only tidewire consumer edit removes one.
 
 Several -f, and several documents in a file, count as one file that defines each name once.
 Anchors and merge keys (<<) work within a document. Top-level keys that begin with x- are

@@ -29,7 +29,7 @@
 //	Last     the hash of that line
 //	layouts  1 to 6, ascending in both fields. The first has From 0
 //
-// The hash of a line is XXH64 of its bytes, XOR that of Config.Flags. The chain begins as 0. After each line of the
+// The hash of a line is XXH64 of its bytes, XOR that of Options.Flags. The chain begins as 0. After each line of the
 // stream it is XXH64 of three u64: the chain, the line's number and its hash. The tag of a pin has the number of
 // partitions in its low 13 bits, and above them those of the hash.
 package imports

@@ -2,12 +2,13 @@ package imports
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -45,24 +46,17 @@ const parallelRequests = 16
 
 // request calls do for 0 to n-1, each with the timeout. It stops at the first error, and returns that.
 func (o *Options) request(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	var next atomic.Int64
-	var workers sync.WaitGroup
-	for range min(n, parallelRequests) {
-		workers.Go(func() {
-			for i := int(next.Add(1) - 1); i < n && ctx.Err() == nil; i = int(next.Add(1) - 1) {
-				limited, stop := context.WithTimeout(ctx, o.Timeout)
-				err := do(limited, i)
-				stop()
-				if err != nil {
-					fail(err)
-				}
-			}
+	requests, running := errgroup.WithContext(ctx)
+	requests.SetLimit(parallelRequests)
+	for i := 0; i < n && running.Err() == nil; i++ {
+		requests.Go(func() error {
+			limited, stop := context.WithTimeout(running, o.Timeout)
+			defer stop()
+			return do(limited, i)
 		})
 	}
-	workers.Wait()
-	return context.Cause(ctx)
+	err := requests.Wait()
+	return cmp.Or(context.Cause(ctx), err)
 }
 
 // read returns what each partition has of the import. It asks all, because any may have another input under the id.
