@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -101,6 +102,46 @@ func TestStandbyTakesOverFailedJobs(t *testing.T) {
 	b.says("consumer redrive workers --yes", "2 failed jobs were redriven")
 	b.pubs("jobs", "5")
 	b.works("jobs", "1 4 5")
+}
+
+// The standby would forget such a discard with the next copy.
+func TestStandbyRefusesDiscardOfDeadLetters(t *testing.T) {
+	t.Parallel()
+	a, b, fromA, _ := twoSites(t)
+	a.pubs("jobs", "1")
+	a.says("stream create dead")
+	a.says("consumer create workers --queue --filter jobs --dead-letter dead")
+	a.says("consumer reject workers 0 --yes")
+	a.says("sub dead --from first --count 1")
+	b.says("mirror --once" + fromA)
+	b.refuses(1, "consumer discard workers --yes", "read-only standby")
+	b.says("consumer failed workers", "dead-letter")
+}
+
+// An unplanned promotion takes a queue back, here to a job that the lost cluster had finished.
+func TestForwardAfterUnplannedPromotion(t *testing.T) {
+	t.Parallel()
+	a, b, fromA, _ := twoSites(t)
+	forward := func(at *shell, count int) {
+		q := sure(at.clients().Client.Queue(t.Context(), "workers", "jobs"))
+		defer q.Close()
+		for range count {
+			job := sure(q.Fetch(t.Context(), 1, time.Minute))[0]
+			if err := errors.Join(job.Forward(t.Context(), client.Message{Subject: "ledger", Value: job.Value}), q.Flush(t.Context())); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	a.says("stream create ledger")
+	a.pubs("jobs", "1 2 3")
+	forward(a, 1)
+	b.says("mirror --once" + fromA)
+	a.pubs("jobs", "lost")
+	forward(a, 3)
+	b.says("mirror promote --all --source-lost --yes")
+	b.pubs("jobs", "4")
+	forward(b, 3)
+	b.holds("ledger", "1 2 3 4")
 }
 
 func TestFailbackSavesBeforeItDeletes(t *testing.T) {

@@ -134,6 +134,9 @@ func (cs *Consumers) redriveHere(ctx context.Context, r api.Redrive) (out redriv
 // redrive takes up to r.Count dead letters of this partition, and adds what it did to out. With r.Check, a dry run,
 // it only counts them. Before it returns, it marks how far it has come in the tracking queue.
 func (cs *Consumers) redrive(ctx context.Context, p *Partition, r *api.Redrive, out *redriveAnswer) error {
+	if err := p.part.Stream().RefusesConsumers(); err != nil && !r.Check { // the tracking queue is a consumer
+		return err
+	}
 	if _, busy := cs.redriving.LoadOrStore(p, true); busy {
 		return &wire.Error{
 			Code:       wire.CodeOverloaded,
