@@ -91,6 +91,14 @@ func TestConsumerFailedJobs(t *testing.T) {
 	step("consumer failed workers --key ben --json")
 	step("consumer failed billing")
 	step("consumer discard workers --key=")
+	step("consumer discard workers --reason=")
+	step("consumer discard workers --stream other")
+	step("pub jobs.mail job --id=")
+	asked := c.typing("n\n")
+	asked.typed = true
+	if got := asked.run("consumer", "rm", "workers"); !strings.Contains(got.err, "1 record and 3 failed jobs") {
+		t.Errorf("consumer rm: %s", got.err)
+	}
 	step("consumer redrive workers --key ben --yes")
 	step("consumer discard workers --offset 2 --yes")
 	step("consumer failed workers --all")
@@ -105,6 +113,7 @@ func TestConsumerFailedJobs(t *testing.T) {
 	step("consumer redrive workers --dry-run")
 	step("consumer redrive workers --yes")
 	step("consumer redrive workers --republish --yes")
+	step("consumer edit workers --dead-letter dead.other")
 	clitest.Golden(t, "failedjobs.txt", story.String())
 }
 

@@ -21,12 +21,15 @@ func NodeList(nodes []uint64) string {
 	return prose.OrDash(strings.Join(s, ","))
 }
 
-// ConsumerUse describes a consumer in one sentence: its filters, its lag and how many clients use it. That helps
-// the user to recognize it, since several teams may have chosen the same name.
+// ConsumerUse describes a consumer in one sentence: its filters, its lag, its failed jobs and how many clients use
+// it. That helps the user to recognize it, since several teams may have chosen the same name.
 func ConsumerUse(c *adminv1.Consumer) string {
 	lag := "a lag of " + prose.AtMost(c.Lag.GetAtMost(), prose.Plural(c.Lag.GetRecords(), "record"))
 	if c.UnknownPartitions > 0 {
 		lag += fmt.Sprintf(" (%s not known)", prose.Plural(c.UnknownPartitions, "partition"))
+	}
+	if c.Failed > 0 {
+		lag += " and " + prose.Plural(c.Failed, "failed job")
 	}
 	return fmt.Sprintf("It reads %s, has %s, and %s it.", prose.Printable(strings.Join(c.Filters, " and ")),
 		lag, prose.Numbered(len(c.Members), "client uses", "clients use"))

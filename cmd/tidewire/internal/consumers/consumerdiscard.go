@@ -65,7 +65,7 @@ It deletes no record: the jobs and the letters stay in their streams until reten
 			wanted := selected.limit(found.failed + found.letters)
 			switch {
 			case wanted == 0:
-				return v.Print(out, func() { fmt.Fprintln(a.Out, "there are no failed jobs or dead letters to discard") })
+				return v.Print(out, func() { fmt.Fprintln(a.Out, selected.none()) })
 			case dryRun:
 				return v.Print(out, func() {
 					fmt.Fprintf(a.Out, "%s%s would be discarded\n", lettersText(out.Jobs), found.plural(wanted))
@@ -76,9 +76,10 @@ It deletes no record: the jobs and the letters stay in their streams until reten
 			if err := cn.ConfirmChange(c, "consumer", args[0], question, yes); err != nil {
 				return err
 			}
-			out.Discarded, err = inSteps(wanted, jobStep, func(count uint32, token string) (uint32, string, error) {
+			out.Discarded, err = inSteps(wanted, jobStep, func(count uint32, token string) (stepResult, error) {
 				got, err := ask(&adminv1.DiscardFailedJobsRequest{Count: count, PageToken: token})
-				return got.GetDiscarded(), got.GetNextPageToken(), err
+				token = got.GetNextPageToken()
+				return stepResult{handled: got.GetDiscarded(), token: token, more: token != ""}, err
 			})
 			if err != nil && out.Discarded > 0 {
 				fmt.Fprintf(a.Err, "%s before this error; the others are still there\n", found.done(out.Discarded, "discarded"))

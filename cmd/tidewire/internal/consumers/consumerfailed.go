@@ -88,7 +88,7 @@ consumer discard gives them up.
 				fmt.Fprintf(a.Err, "warning: the list lacks the failed jobs of %s without a leader that answers\n",
 					prose.Plural(out.Unknown, "partition"))
 			}
-			return v.Print(out, func() { showFailed(a, &out) })
+			return v.Print(out, func() { showFailed(a, &out, &selected) })
 		},
 	}
 	cn = a.Connection(c)
@@ -147,9 +147,9 @@ func failedJobOf(j *adminv1.FailedJob) failedJobJSON {
 	return job
 }
 
-func showFailed(a *cli.App, out *failedJSON) {
+func showFailed(a *cli.App, out *failedJSON, selected *jobFlags) {
 	if len(out.Jobs) == 0 {
-		fmt.Fprintln(a.Out, "there are no failed jobs or dead letters")
+		fmt.Fprintln(a.Out, selected.none())
 		return
 	}
 	table := [][]string{{"STATE", "STREAM", "PARTITION", "OFFSET", "SUBJECT", "KEY", "DELIVERIES", "REASON"}}

@@ -74,7 +74,7 @@ start it again.`,
 			wanted := r.limit(all - r.spared())
 			switch {
 			case all == 0:
-				return v.Print(r.out, func() { fmt.Fprintln(a.Out, "there are no failed jobs or dead letters to redrive") })
+				return v.Print(r.out, func() { fmt.Fprintln(a.Out, r.none()) })
 			case dryRun:
 				return v.Print(r.out, func() {
 					fmt.Fprintf(a.Out, "%s%s%s would be redriven\n", lettersText(r.out.Letters), r.warning(), r.found.plural(wanted))
@@ -163,10 +163,13 @@ func (r *redrive) run(ctx context.Context, wanted uint64) (err error) {
 	if r.republish {
 		most = publishStep
 	}
-	r.out.Published, err = inSteps(wanted, most, func(count uint32, token string) (uint32, string, error) {
+	r.out.Published, err = inSteps(wanted, most, func(count uint32, token string) (stepResult, error) {
 		got, err := r.ask(ctx, &adminv1.RedriveConsumerRequest{Count: count, PageToken: token})
 		r.out.Republished += uint64(got.GetRepublished())
-		return got.GetPublished(), got.GetNextPageToken(), err
+		token = got.GetNextPageToken()
+		// A node of 0.3.0 returns no token, so only a call without any result shows its end.
+		more := token != "" || !got.GetReopens() && got.GetPublished() > 0
+		return stepResult{handled: got.GetPublished(), token: token, more: more}, err
 	})
 	if err != nil && r.out.Published > 0 {
 		fmt.Fprintf(r.app.Err, "%s before this error; the others are still there\n", r.found.done(r.out.Published, "redriven"))

@@ -51,6 +51,10 @@ func previewEdit(ctx context.Context, cn *cli.Connection, failed string, old *ad
 	for _, s := range settings {
 		p.note(s.path(), s.text(has), s.text(next))
 	}
+	if has.DeadLetter != "" && (has.DeadLetter != next.DeadLetter || len(p.removed) > 0) {
+		p.dangers = append(p.dangers, "A redrive finds only the dead letters that match the new filters and dead_letter. "+
+			"Redrive the others in "+has.DeadLetter+" first.")
+	}
 	if len(p.removed) == 0 {
 		return p, nil
 	}

@@ -47,9 +47,12 @@ func (j *jobFlags) check(a *cli.App, c *cobra.Command) error {
 		}
 		a.WarnOfComma(j.subject, cli.UseWildcard)
 	}
+	for _, name := range []string{"key", "reason", "subject", "stream"} {
+		if flag := f.Lookup(name); flag.Changed && flag.Value.String() == "" {
+			return cli.Usage(c, fmt.Errorf("--%s is empty: leave it out to select all %[1]ss", name))
+		}
+	}
 	switch {
-	case f.Changed("key") && j.key == "":
-		return cli.Usage(c, errors.New("--key is empty: leave it out to select all keys"))
 	case f.Changed("count") && j.most == 0:
 		return cli.Usage(c, errors.New("--count 0 would select nothing"))
 	case j.partitionFlag > math.MaxUint32:
@@ -62,6 +65,14 @@ func (j *jobFlags) check(a *cli.App, c *cobra.Command) error {
 		j.offset = &j.offsetFlag
 	}
 	return nil
+}
+
+// none says that the command has found no job.
+func (j *jobFlags) none() string {
+	if j.selectsRecords() || j.reason != "" || j.subject != "" {
+		return "no failed job or dead letter matches the flags"
+	}
+	return "there are no failed jobs or dead letters"
 }
 
 // selectsRecords reports whether a flag is set that a node of 0.3.0 would ignore.
@@ -162,20 +173,20 @@ func lettersText(all []deadLettersJSON) string {
 	return s.String()
 }
 
+// stepResult is what one request of a redrive or a discard has done.
+type stepResult struct {
+	handled uint32
+	token   string // of the next request
+	more    bool
+}
+
 // inSteps calls step until it has handled wanted jobs, or has come to the end. step handles at most count jobs from a
-// page token on, and returns their number and the next token. The result is how many were handled, also after an error.
-func inSteps(wanted uint64, most uint32, step func(count uint32, token string) (uint32, string, error)) (uint64, error) {
-	done := uint64(0)
-	token := ""
-	for done < wanted {
-		got, next, err := step(uint32(min(wanted-done, uint64(most))), token)
-		done += uint64(got)
-		// A node of 0.3.0 returns no token, so only a call without any result shows the end.
-		ended := next == "" && got == 0
-		if err != nil || ended {
-			return done, err
-		}
-		token = cmp.Or(next, token)
+// page token on. The result is how many were handled, also after an error.
+func inSteps(wanted uint64, most uint32, step func(count uint32, token string) (stepResult, error)) (done uint64, err error) {
+	last := stepResult{more: true}
+	for err == nil && last.more && done < wanted {
+		last, err = step(uint32(min(wanted-done, uint64(most))), last.token)
+		done += uint64(last.handled)
 	}
-	return done, nil
+	return done, err
 }
