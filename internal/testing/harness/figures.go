@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -64,6 +65,9 @@ func Seed(t testing.TB) uint64 {
 // Count returns the number in an environment variable, or usual if the variable is not set.
 func Count(t testing.TB, variable string, usual int) int {
 	t.Helper()
+	if !slices.Contains(variables, variable) {
+		t.Fatalf("Main removes %s from the environment: add it to the list in run.go", variable)
+	}
 	s := os.Getenv(variable)
 	if s == "" {
 		return usual

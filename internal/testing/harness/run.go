@@ -26,8 +26,8 @@ const parallelTests = 4
 
 // variables control the tests themselves: see ../README.md. Main removes all other variables of Tidewire.
 var variables = []string{"TIDEWIRE_FAULTS", "TIDEWIRE_FIGURES", "TIDEWIRE_FILES", "TIDEWIRE_KEEP", "TIDEWIRE_KILLS",
-	"TIDEWIRE_MINUTES", "TIDEWIRE_NODES", "TIDEWIRE_PARTITIONS", "TIDEWIRE_PAUSE_SECONDS", "TIDEWIRE_POWER_CUTS",
-	"TIDEWIRE_RECORDS", "TIDEWIRE_SEED", "TIDEWIRE_TLS", "TIDEWIRE_TROUBLES"}
+	"TIDEWIRE_MINUTES", "TIDEWIRE_NODES", "TIDEWIRE_OUTAGE_SECONDS", "TIDEWIRE_PARTITIONS", "TIDEWIRE_PAUSE_SECONDS",
+	"TIDEWIRE_POWER_CUTS", "TIDEWIRE_RECORDS", "TIDEWIRE_SEED", "TIDEWIRE_TLS", "TIDEWIRE_TRANSFERS", "TIDEWIRE_TROUBLES"}
 
 // Main runs the tests of a package that uses the harness. All temporary files are in one directory, which Main removes.
 // If a run was killed, the next run removes what it has left. Main is for TestMain:
