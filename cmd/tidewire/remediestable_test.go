@@ -139,7 +139,8 @@ func backlog(limits string) func(*patient) {
 			if f := find(p.why(), "consumer-losing", "consumer billing"); f != nil {
 				p.t.Errorf("the new limit is too low: %s", f.Text())
 			}
-			p.do("sub orders --as billing --count 500")
+			// The first command fails if retention has deleted the records. The second would wait for ever.
+			p.do("sub orders --from first --no-follow --count 500", "sub orders --as billing --count 500")
 		}
 	}
 }
