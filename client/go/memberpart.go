@@ -129,6 +129,9 @@ func (p *memberPart) failedLocked(err error) (delay time.Duration, hint string, 
 		p.m.undecidedMessage = e.Message
 		p.m.c.cfg.logger.Warn("a member waits to join its consumer", "partition", p, "error", err)
 		return e.RetryAfter, "", true
+	case e.Detail == wire.DetailReplaced:
+		// No other member has this name, so a CONSUME of an earlier connection has arrived late.
+		return 0, "", true
 	case e.Retriable && p.m.c.shouldRetry(e.Detail), e.Code == wire.CodeNotLeader:
 		return e.RetryAfter, hint, true
 	}

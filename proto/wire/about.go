@@ -36,6 +36,7 @@ const (
 	DetailLargeRecord    Detail = "LARGE_RECORD"    // the reader lacks FeatureLarge
 	DetailReadOnly       Detail = "READ_ONLY"       // the stream is a mirror, or moves to another cluster
 	DetailTombstonesGone Detail = "TOMBSTONES_GONE" // compaction may have dropped tombstones that the reader has not got
+	DetailReplaced       Detail = "REPLACED"        // a CONSUME with the name of the member has taken its place
 
 	DetailTokenAudience Detail = "TOKEN_AUDIENCE" // the JWT is for another service
 	DetailTokenIssuer   Detail = "TOKEN_ISSUER"   // the issuer of the JWT is not in the settings

@@ -129,6 +129,7 @@ func (p *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (position
 	if i >= 0 {
 		replaced := &wire.Error{
 			Code:    wire.CodeFenced,
+			Detail:  wire.DetailReplaced,
 			Message: fmt.Sprintf("another client has joined consumer %q as %q", c.Name, m.Name),
 		}
 		const asLost = true
