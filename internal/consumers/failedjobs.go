@@ -142,7 +142,9 @@ func (c *Commands) Discard(id uint64, all []Range) { c.withRanges(opDiscard, id,
 
 // LoseFailed ends the failed jobs in r, and counts them as lost. No member is warned, because the queue would not have
 // delivered them.
-func (c *Commands) LoseFailed(id uint64, r Range) { c.numbers(opLoseFailed, id, r.Start, r.End-r.Start) }
+func (c *Commands) LoseFailed(id uint64, r Range) {
+	c.numbers(opLoseFailed, id, r.Start, r.End-r.Start)
+}
 
 // rangesPerCommand keeps a command below maxEntry.
 const rangesPerCommand = 1 << 13
