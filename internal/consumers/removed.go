@@ -37,7 +37,8 @@ func (q *Queue) ClaimRemoved(w *Worker, claims []wire.Claim, now int64) {
 }
 
 // RunningRemoved returns the offsets of the removed jobs, ascending. The state may have them as done, but their workers
-// can still publish results.
+// can still publish results. They include claims of jobs that another worker has finished, because only the log can
+// tell those apart.
 func (q *Queue) RunningRemoved() (offsets []uint64) {
 	for _, job := range q.removed.jobs {
 		offsets = append(offsets, job.offset)

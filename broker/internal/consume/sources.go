@@ -3,8 +3,10 @@ package consume
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/internal/sources"
@@ -57,6 +59,24 @@ func (cs *Consumers) endedHere(ctx context.Context, r endedRequest) (page endedP
 		return page, part.NotLeader()
 	}
 	p := Of(part)
+	page, claimed := p.endedPage(r)
+	// A job that a worker still runs has not ended if only the removal of its record has made it done. If the record
+	// exists, the worker has stalled, and another one has finished the job.
+	var finished []uint64
+	var ranges []consumers.Range
+	for _, offset := range claimed {
+		ranges = append(ranges, consumers.Range{Start: offset, End: offset + 1})
+	}
+	err = p.readRanges(ctx, ranges, func(rec *replica.Record) bool {
+		finished = append(finished, rec.Offset)
+		return true
+	})
+	page.Ended = page.Ended.Without(offsets.Of(claimed...).Without(offsets.Of(finished...)))
+	return page, err
+}
+
+// endedPage answers a request from the replicated state. claimed are the offsets of Queue.RunningRemoved.
+func (p *Partition) endedPage(r endedRequest) (page endedPage, claimed []uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c := p.state.Progress(r.Consumer)
@@ -71,9 +91,9 @@ func (cs *Consumers) endedHere(ctx context.Context, r endedRequest) (page endedP
 		page.Ended.Append(offsets.Range(r))
 	}
 	if g := p.groups[r.Consumer]; g != nil && g.queue != nil {
-		page.Ended = page.Ended.Without(offsets.Of(g.queue.RunningRemoved()...))
+		claimed = slices.Compact(g.queue.RunningRemoved())
 	}
-	return page, nil
+	return page, claimed
 }
 
 var (

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	client "github.com/tidewire/tidewire/client/go"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -304,6 +306,25 @@ func TestJobWithoutRecordForwards(t *testing.T) {
 	w.ok(slow.Forward(w.ctx, client.Message{Subject: "results"}), "forward")
 	if got := must(w.producer.Fetch(w.ctx, "results", 0, client.Linearizable())); len(got.Records) != 2 {
 		t.Errorf("%d results are stored, want 2", len(got.Records))
+	}
+}
+
+// After an election, a stalled worker claims a job that another one has finished. Its results are late.
+func TestClaimOfFinishedJobForwardsNothing(t *testing.T) {
+	w := newJobWorld(newCluster(t, 3))
+	w.create(&adminv1.Stream{Name: "results", Partitions: 1, IdWindow: durationpb.New(noIDWindow)})
+	a, b := w.worker(client.OnDemand()), w.worker(client.OnDemand())
+	w.add("-slow")
+	slow := a.gets("-slow/1", time.Second)[0]
+	slow.Extend(time.Second)
+	w.ok(b.gets("-slow/2", 5*time.Second)[0].Forward(w.ctx, client.Message{Subject: "results"}), "forward")
+	b.flushes(nil)
+	b.gets("", 10*time.Second) // meanwhile, the result is released
+	w.changeLeader()
+	b.gets("", 300*time.Millisecond) // meanwhile, the worker claims the job
+	w.ok(slow.Forward(w.ctx, client.Message{Subject: "results"}), "forward")
+	if got := must(w.producer.Fetch(w.ctx, "results", 0, client.Linearizable())); len(got.Records) != 1 {
+		t.Errorf("%d results are stored, want 1", len(got.Records))
 	}
 }
 
