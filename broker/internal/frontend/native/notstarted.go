@@ -16,7 +16,7 @@ func errNotStarted(st *catalog.Stream) error {
 	return &wire.Error{
 		Code:    wire.CodeNotLeader,
 		Bits:    wire.ErrorRetriable,
-		Message: fmt.Sprintf("this node could not start its replicas of stream %q: ask another node", st.Name),
+		Message: fmt.Sprintf("this node could not start its replicas of stream %q: ask another node, or see `tidewire why`", st.Name),
 	}
 }
 

@@ -69,9 +69,13 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 	}
 	return s.runOffLoop(corr, func(ctx context.Context) (err error) {
 		if st != nil {
-			return srv.replicas.StartStream(ctx, st)
+			err = srv.replicas.StartStream(ctx, st)
+		} else {
+			st, err = s.callerOffLoop().StreamFor(ctx, m.Name)
 		}
-		st, err = s.callerOffLoop().StreamFor(ctx, m.Name)
+		if err != nil && st != nil && env.ToWire(err) == nil { // the disk has failed, which StartMissing logs
+			return errNotStarted(st)
+		}
 		return err
 	}, func() {
 		state := srv.Catalog.State()

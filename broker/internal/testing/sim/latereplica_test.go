@@ -45,6 +45,18 @@ func TestNoWaitForAReplicaThatCannotStart(t *testing.T) {
 	}
 }
 
+// The only replica of a stream cannot start at first. A publish waits for it, as for any partition without a leader.
+func TestPublishWaitsForTheOnlyReplica(t *testing.T) {
+	w := newCluster(t, 1)
+	m, c := w.machines[0], w.connect()
+	m.refuseNewLogs()
+	if _, err := c.CreateStream(w.ctx, client.StreamConfig{Name: "late"}); err == nil {
+		t.Fatal("the replica has started")
+	}
+	time.AfterFunc(3*time.Second, m.repair)
+	w.succeeds("publish", 10*time.Second, publishOne(c, "late"))
+}
+
 // withLateReplica creates the stream "late" with five records. Its replica on m has not started.
 func (w *world) withLateReplica(m *machine, c *client.Client) (stream uint64) {
 	m.refuseNewLogs()
