@@ -110,6 +110,9 @@ func TestUsageErrors(t *testing.T) {
 		{"backup restore d --stream a --stream b", []string{`--stream: "b" is a second value`, "once for each"}},
 		{"stream purge a --key x --key y", []string{`--key: "y" is a second value`}},
 		{"stream purge a --partition 0 --partition 1", []string{`--partition: "1" is a second value`}},
+		{"stream purge a --key k --partition=", []string{`--partition: "" is empty`, "leave the flag out"}},
+		{"consumer seek g next --stream=", []string{`--stream: "" is empty`}},
+		{"pub a x --expect-offset=", []string{`--expect-offset: "" is empty`}},
 		{"sub a --queue q --queue q --server a:1 --server b:1 --nope", []string{"unknown flag: --nope"}}, // these may be repeated
 		{"bench pub --records 0", []string{"--records 0 measures nothing"}},
 		{"help nosuch", []string{`there is no command "nosuch"`}},

@@ -131,6 +131,7 @@ func rootCommand(a *cli.App) *cobra.Command {
 	a.RefuseUnknown(root)
 	cli.RefuseRepeats(root)
 	typeFlags(root)
+	cli.RefuseEmpty(root)
 	shortenUsage(root)
 	return root
 }

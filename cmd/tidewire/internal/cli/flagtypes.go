@@ -59,8 +59,10 @@ var selectors = map[string][]string{
 	"client disconnect": {"user"},
 	"client ls":         {"node", "stream", "user"},
 	"cluster transfer":  {"from"},
+	"consumer discard":  jobSelectors,
 	"consumer edit":     {"stream"},
-	"consumer redrive":  {"reason", "subject"},
+	"consumer failed":   jobSelectors,
+	"consumer redrive":  jobSelectors,
 	"consumer reject":   {"partition", "stream"},
 	"consumer seek":     {"partition", "stream"},
 	"pub":               {"partition"},
@@ -69,15 +71,49 @@ var selectors = map[string][]string{
 	"sub":               {"as", "exec", "partition", "queue"},
 }
 
+var jobSelectors = []string{"key", "offset", "partition", "reason", "stream", "subject"}
+
+// guards lists, for each command, the flags without which it deletes, skips or repeats more. An empty value, as from
+// an unset variable, is an error for them. For other flags it counts as not given.
+var guards = map[string][]string{
+	"consumer discard": append([]string{"count"}, jobSelectors...),
+	"consumer redrive": append([]string{"count"}, jobSelectors...),
+	"consumer reject":  {"partition", "stream"},
+	"consumer rm":      {"id", "stream"},
+	"consumer seek":    {"partition", "stream"},
+	"pub":              {"expect-offset", "id"},
+	"stream purge":     {"before", "id", "key", "partition", "subject"},
+}
+
 // RefuseRepeats makes the selectors refuse a second value.
 func RefuseRepeats(root *cobra.Command) {
-	for path, names := range selectors {
+	wrapFlags(root, selectors, func(v pflag.Value) pflag.Value { return &singleValue{Value: v} })
+}
+
+// RefuseEmpty makes the guards refuse an empty value. It must follow config.TypeFlags, whose flags drop such a value.
+func RefuseEmpty(root *cobra.Command) {
+	wrapFlags(root, guards, func(v pflag.Value) pflag.Value { return requiredValue{v} })
+}
+
+func wrapFlags(root *cobra.Command, byCommand map[string][]string, wrap func(pflag.Value) pflag.Value) {
+	for path, names := range byCommand {
 		c, _, _ := root.Find(strings.Fields(path))
 		for _, name := range names {
 			f := c.Flags().Lookup(name)
-			f.Value = &singleValue{Value: f.Value}
+			f.Value = wrap(f.Value)
 		}
 	}
+}
+
+// requiredValue wraps a flag value, and refuses an empty one.
+type requiredValue struct{ pflag.Value }
+
+func (r requiredValue) Set(text string) error {
+	isBlank := r.Type() != "string" && strings.TrimSpace(text) == "" // a key may consist of spaces
+	if text == "" || isBlank {
+		return &config.ValueError{Text: text, Why: "is empty", Todo: "give a value, or leave the flag out"}
+	}
+	return r.Value.Set(text)
 }
 
 // singleValue wraps a flag value, and refuses a second value that differs from the first.

@@ -41,9 +41,6 @@ If several consumers have the name, consumer show lists their ids, and --id remo
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			failed := "consumer " + args[0] + " was not removed"
-			if c.Flags().Changed("stream") && stream == "" {
-				return cli.Usage(c, errors.New("--stream is empty"))
-			}
 			if c.Flags().Changed("id") && (id == 0 || stream != "") {
 				return cli.Usage(c, errors.New("--id needs an id from consumer show, and excludes --stream"))
 			}

@@ -38,7 +38,7 @@ func (j *jobFlags) add(c *cobra.Command, countUsage string) {
 	f.Uint64Var(&j.most, "count", 0, countUsage)
 }
 
-// check returns a usage error if a flag is not valid. An empty --key is not, because it would select all jobs.
+// check returns a usage error if a flag is not valid.
 func (j *jobFlags) check(a *cli.App, c *cobra.Command) error {
 	f := c.Flags()
 	if j.subject != "" {
@@ -46,11 +46,6 @@ func (j *jobFlags) check(a *cli.App, c *cobra.Command) error {
 			return cli.Usage(c, err)
 		}
 		a.WarnOfComma(j.subject, cli.UseWildcard)
-	}
-	for _, name := range []string{"key", "reason", "subject", "stream"} {
-		if flag := f.Lookup(name); flag.Changed && flag.Value.String() == "" {
-			return cli.Usage(c, fmt.Errorf("--%s is empty: leave it out to select all %[1]ss", name))
-		}
 	}
 	switch {
 	case f.Changed("count") && j.most == 0:

@@ -217,8 +217,6 @@ func (v *pub) checkArgs(c *cobra.Command, args []string, fromInput, dash bool) e
 	case v.events && (v.whole || v.fromJSON || !fromInput):
 		return errors.New("--events excludes DATA, --whole and --from-json: it reads lines, " +
 			"as in --events < FILE")
-	case c.Flags().Changed("id") && v.id == "":
-		return errors.New("--id is empty, so a repeat would store the records again: give an id, or leave the flag out")
 	case v.partition.stream != "":
 		return errors.New("the subject chooses the stream, so give --partition only a number")
 	case v.spread && (v.key != "" || c.Flags().Changed("partition") || c.Flags().Changed("expect-offset")):

@@ -123,7 +123,7 @@ func (v *pub) conflictProblem(err error, s pubSummary, sent bool) error {
 		ID:  explain.OtherInput,
 		Err: errors.New(err.Error()), // without the number of the node's error
 		Todo: "give each input its own --id, such as one with the date; " +
-			"to continue an import, use its input and its SUBJECT, --key, --partition or --spread",
+			"to continue an import, use its input and its SUBJECT, --from-json, --key, --partition or --spread",
 	}
 	if errors.Is(err, client.ErrSourceConflict) {
 		p.Err = errors.New("another run with this id has stored other lines at the same time")

@@ -56,11 +56,6 @@ func (e *eraseFlags) request(
 ) (r *adminv1.EraseRecordsRequest, words string, err error) {
 	r = &adminv1.EraseRecordsRequest{Name: stream, Subject: e.subject, Key: []byte(e.key), RequestId: rand.Text()}
 	var which []string
-	for flag, value := range map[string]string{"subject": e.subject, "key": e.key, "before": e.before} {
-		if c.Flags().Changed(flag) && value == "" { // for example an unset variable: it must not mean everything
-			return nil, "", fmt.Errorf("--%s is empty", flag)
-		}
-	}
 	if e.subject == "" && e.key == "" && e.before == "" {
 		return nil, "", errors.New("say which records to erase: give --subject, --key or --before")
 	}
