@@ -159,7 +159,7 @@ The file, the variables and the flags of all commands follow the same rules for 
 | word, true or false | in upper or lower case | |
 
 The node ignores space around a value. An empty value counts as not set, so the next source decides. It is an
-error only for a flag without which a command would delete, skip or repeat more. ` + "`none`" + ` clears a text that the
+error for a flag without which a command would delete, skip or repeat more. ` + "`none`" + ` clears a text that the
 file sets, as in ` + "`--join none`" + `. In a path, the node does not replace ` + "`~`" + `, and it refuses quotes that no shell removed. The file is text in
 UTF-8, or in UTF-16 with a byte-order mark. The node does not support YAML's anchors, aliases and tags.
 
