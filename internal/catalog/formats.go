@@ -18,7 +18,7 @@ const (
 )
 
 // Upgrade begins NewestFormat, after which a rollback is impossible. It checks the formats that each node has last
-// announced. It is idempotent.
+// announced, also in this node's own catalog, so the caller calls Confirm first. It is idempotent.
 //
 // Errors: those of State.Accepts; errors of package raft.
 func (c *Catalog) Upgrade(ctx context.Context) error {

@@ -48,6 +48,7 @@ func TestUpgradeNeedsAllNodes(t *testing.T) {
 	if err := announce(NewRun(0), NewestFormat); err != nil {
 		t.Fatal(err)
 	}
+	c.same(all...) // Upgrade checks the node's own catalog first
 	if err := errors.Join(all[1].Upgrade(t.Context()), all[2].Upgrade(t.Context())); err != nil {
 		t.Fatal(err)
 	}
