@@ -133,7 +133,8 @@ func (c *cell) buildStream() {
 	t.Cleanup(func() { // later cells have less to wait for
 		for _, st := range []*catalog.Stream{c.stream, s.nodes[0].Catalog.State().Stream(c.other())} {
 			if st != nil {
-				_, _ = s.nodes[0].Catalog.PurgeStream(context.Background(), st.ID)
+				// This fails if the cell has purged the stream, or has cut a node off.
+				_, _ = s.nodes[0].Catalog.PurgeStream(context.Background(), st.ID, catalog.WithForce())
 			}
 		}
 	})
