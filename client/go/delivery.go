@@ -114,6 +114,9 @@ func (d Delivery) answer(c wire.Consumed) {
 	if c.Outcome == wire.OutcomeRetry || c.Outcome == wire.OutcomeReject {
 		a.failure = &jobFailure{Consumed: c, deliveries: uint32(d.Deliveries)}
 	}
+	if c.Outcome == wire.OutcomeExtend {
+		a.extends = d.answered
+	}
 	switch {
 	case j == nil && !d.session.live:
 		// The session has ended, and the worker no longer claims the job. Remember an ack for the case of a redelivery.
@@ -123,7 +126,8 @@ func (d Delivery) answer(c wire.Consumed) {
 		// No leader has answered the claims yet, so the answer must wait (claims.go).
 		p.carryLocked(d.session, a)
 	case c.Outcome == wire.OutcomeExtend:
-		p.sendLocked(c)
+		p.unsettled = append(p.unsettled, a)
+		p.session.consumedLocked(c)
 	case a.failure != nil:
 		p.held = max(0, p.held-1)
 		p.failLocked(a)

@@ -13,8 +13,9 @@ const maxLostSessions = 16
 type answer struct {
 	span
 	outcome wire.Outcome
-	refused bool        // the node has refused it
-	failure *jobFailure // set for a Nak or a Reject
+	refused bool         // the node has refused it
+	failure *jobFailure  // set for a Nak or a Reject
+	extends *answerState // set for an Extend: that of its job
 }
 
 // jobFailure has what the client needs to send a Nak or a Reject again, to another leader.

@@ -215,6 +215,9 @@ func (p *queuePart) onSettled(_ *memberSession, count uint64) {
 func (p *queuePart) onRefused(_ *memberSession, number uint64) {
 	a := &p.unsettled[number-p.answered-1]
 	a.refused = true
+	if a.extends != nil { // the job is lost, so the worker must not claim it
+		p.jobs.removeFunc(func(j *job) bool { return j.answered == a.extends })
+	}
 	repeats := !p.keyed && p.ackedBeforeLocked(a.span, 0) // they have been counted
 	if !repeats && a.outcome != wire.OutcomeBegun {
 		p.noteUnconfirmedLocked(*a, 1)
@@ -225,6 +228,11 @@ func (p *queuePart) willResend() bool { return len(p.pending) > 0 }
 
 func (p *queuePart) onSessionEnd(s *memberSession, fenced bool) {
 	// With a ticket, the worker can claim its jobs at the next leader (claims.go). Without one, it gives them up.
+	if !p.betweenLeaders {
+		// This leader has taken the overdue jobs back, and another worker may have finished them. If their records are
+		// gone too, the next leader would take a claim for a job that still runs, and let it store its results again.
+		p.jobs.removeFunc(func(j *job) bool { return j.left() < 0 })
+	}
 	p.betweenLeaders = p.betweenLeaders || s.ticketed
 	p.newest = max(p.newest, s.newest)
 	if !p.betweenLeaders {

@@ -309,22 +309,45 @@ func TestJobWithoutRecordForwards(t *testing.T) {
 	}
 }
 
-// After an election, a stalled worker claims a job that another one has finished. Its results are late.
+// Another worker finishes the job of a stalled one, whose results are then late. An election does not change that.
 func TestClaimOfFinishedJobForwardsNothing(t *testing.T) {
-	w := newJobWorld(newCluster(t, 3))
-	w.create(&adminv1.Stream{Name: "results", Partitions: 1, IdWindow: durationpb.New(noIDWindow)})
-	a, b := w.worker(client.OnDemand()), w.worker(client.OnDemand())
-	w.add("-slow")
-	slow := a.gets("-slow/1", time.Second)[0]
-	slow.Extend(time.Second)
-	w.ok(b.gets("-slow/2", 5*time.Second)[0].Forward(w.ctx, client.Message{Subject: "results"}), "forward")
-	b.flushes(nil)
-	b.gets("", 10*time.Second) // meanwhile, the result is released
-	w.changeLeader()
-	b.gets("", 300*time.Millisecond) // meanwhile, the worker claims the job
-	w.ok(slow.Forward(w.ctx, client.Message{Subject: "results"}), "forward")
-	if got := must(w.producer.Fetch(w.ctx, "results", 0, client.Linearizable())); len(got.Records) != 1 {
-		t.Errorf("%d results are stored, want 1", len(got.Records))
+	for _, c := range []struct {
+		name  string
+		ttl   time.Duration
+		stall func(a *jobWorker, job client.Delivery) // once the job is with the other worker
+	}{
+		{"overdue", 0, func(*jobWorker, client.Delivery) {}},
+		{"overdue, without its record", 3 * time.Second, func(*jobWorker, client.Delivery) {}},
+		{"extended too late, without its record", 3 * time.Second, func(_ *jobWorker, job client.Delivery) {
+			job.Extend(time.Hour)
+		}},
+		{"the extension is lost", 0, func(a *jobWorker, job client.Delivery) {
+			a.cut()
+			job.Extend(time.Hour)
+		}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := newJobWorld(newCluster(t, 3))
+			w.create(&adminv1.Stream{Name: "results", Partitions: 1, IdWindow: durationpb.New(noIDWindow)})
+			options := []client.QueueOption{client.OnDemand(), client.Backoff(time.Millisecond)}
+			a, b := w.worker(options...), w.worker(options...)
+			must(w.producer.Publish(w.ctx, client.Message{Subject: "jobs", Value: []byte("slow"), TTL: c.ttl}))
+			slow := a.gets("slow/1", time.Second)[0]
+			slow.Extend(100 * time.Millisecond)
+			w.ok(b.gets("slow/2", 2*time.Second)[0].Forward(w.ctx, client.Message{Subject: "results"}), "forward")
+			b.flushes(nil)
+			b.gets("", 5*time.Second) // meanwhile, the result is released
+			c.stall(a, slow)
+			b.gets("", 100*time.Millisecond)
+			w.changeLeader()
+			w.heal()
+			w.until("the claims", func() bool { return len(w.state().Members) == 2 })
+			b.gets("", 300*time.Millisecond)
+			w.ok(slow.Forward(w.ctx, client.Message{Subject: "results"}), "forward")
+			if got := must(w.producer.Fetch(w.ctx, "results", 0, client.Linearizable())); len(got.Records) != 1 {
+				t.Errorf("%d results are stored, want 1", len(got.Records))
+			}
+		})
 	}
 }
 
