@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
@@ -30,7 +31,8 @@ func TestNATSFirstDeliveryAfterElection(t *testing.T) {
 	create := func(name, settings string, pending uint64) {
 		t.Helper()
 		var info NatsInfo
-		h.Ask("$JS.API.CONSUMER.CREATE.orders."+name, fmt.Sprintf(`{"config":{"durable_name":%q,"ack_policy":"explicit",%s}}`, name, settings), &info)
+		const config = `{"config":{"durable_name":%q,"ack_policy":"explicit","ack_wait":%d,%s}}`
+		h.Ask("$JS.API.CONSUMER.CREATE.orders."+name, fmt.Sprintf(config, name, time.Hour, settings), &info) // the test sends no acks
 		if info.Error.Number != 0 || info.Pending != pending {
 			t.Fatalf("%s has %d pending records, want %d; %s", name, info.Pending, pending, info.Error.Description)
 		}

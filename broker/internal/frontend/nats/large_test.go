@@ -98,7 +98,7 @@ func TestLargeMessagesInCluster(t *testing.T) {
 		must(js.Publish(ctx, fmt.Sprint("s.", i), data, append(expects, jetstream.WithMsgID(fmt.Sprint(i)))...))
 	}
 	s := must(reader.Stream(ctx, "s"))
-	pull := must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "d"}))
+	pull := must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "d", AckWait: time.Hour})) // the test sends no acks
 	ordered := must(must(s.OrderedConsumer(ctx, jetstream.OrderedConsumerConfig{})).Messages())
 	defer ordered.Stop()
 	old := must(rc.JetStream(nats.MaxWait(Patience)))
@@ -116,7 +116,7 @@ func TestLargeMessagesInCluster(t *testing.T) {
 		same("a direct get", must(s.GetMsg(ctx, uint64(i+1))).Data, data)
 		same("a get", must(old.GetMsg("s", uint64(i+1))).Data, data)
 	}
-	filtered := must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{FilterSubjects: []string{"s.0", "s.4"}}))
+	filtered := must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{FilterSubjects: []string{"s.0", "s.4"}, AckWait: time.Hour}))
 	same("the first match", must(filtered.Next()).Data(), want[0])
 	same("the second match", must(filtered.Next()).Data(), want[4])
 	largeIsFree(t, nodes...)
