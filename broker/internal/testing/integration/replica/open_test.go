@@ -175,7 +175,11 @@ func TestMoreReplicasNeedRoom(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3, func(c *env.Config) { c.MemoryLimit = 64 << 20 }) // room for 512
 	CreateOn(t, nodes[0], catalog.StreamSpec{Name: "wide", Partitions: 513, Replicas: 1})
-	_, err := Operator(nodes[0]).UpdateStream(t.Context(), "wide", catalog.StreamUpdate{Replicas: new(uint8(3))}, false)
+	var err error
+	Eventually(t, "all nodes answer", func() bool { // they are busy starting the partitions
+		_, err = Operator(nodes[0]).UpdateStream(t.Context(), "wide", catalog.StreamUpdate{Replicas: new(uint8(3))}, false)
+		return !errors.Is(err, catalog.ErrUnsafe)
+	})
 	if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != wire.CodeLimit || e.Value != 512 {
 		t.Errorf("three replicas of 513 partitions: %v", err)
 	}
