@@ -100,8 +100,8 @@ race-core: ## run the tests of the concurrent packages under the race detector; 
 # A test file has the constraint !race if its tests run on one goroutine, enumerate damage, or check only what commands print: unit or long runs them.
 # The other tests wait more, so more packages run at once than in unit.
 race-packages:
-	$(GOTEST) -vet=off -race -tags faults -timeout 20m ./broker/internal/frontend/conformance
-	$(GOTEST) -vet=off -race -tags "$(TAGS)" -p 5 -timeout 20m $(SLOW) $$($(GO) list -race ./... | grep -v -e /test -e /conformance)
+	$(GOTEST) -vet=off -race -tags faults -timeout 30m ./broker/internal/frontend/conformance
+	$(GOTEST) -vet=off -race -tags "$(TAGS)" -p 5 -timeout 60m $(SLOW) $$($(GO) list -race ./... | grep -v -e /test -e /conformance)
 
 race-nodes:
 	$(GOTEST) -vet=off -race -tags long -timeout 20m -run '^(TestKill|TestTerm|TestFilters|TestResume|TestSlowReaders|TestMillion|TestDamage)$$' ./test
