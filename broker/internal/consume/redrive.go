@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
@@ -57,7 +58,6 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 		return out, &wire.Error{Code: wire.CodeUnknownStream, Subject: r.DeadLetter,
 			Message: fmt.Sprintf("stream %q: does not exist: no stream captures this subject of dead letters", r.DeadLetter)}
 	}
-	led := make(map[uint32]bool)
 	for _, server := range cs.peers.Everyone(state) {
 		var reply redriveAnswer
 		if failed := cs.peers.Ask(ctx, server, peer.AskRedrive, r, &reply); failed != nil {
@@ -70,9 +70,7 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 		for _, l := range reply.Letters {
 			out.Add(l)
 		}
-		for _, p := range reply.Partitions {
-			led[p] = true
-		}
+		r.Done = append(r.Done, reply.Partitions...)
 		atLimit := r.Count <= 0 || reply.More
 		switch {
 		case reply.Error != "":
@@ -86,7 +84,8 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 			return out, nil
 		}
 	}
-	if len(led) == len(st.Partitions) {
+	done := len(slices.Compact(slices.Sorted(slices.Values(r.Done)))) // a node of 0.3.0 skips none
+	if done == len(st.Partitions) {
 		cs.endRedrive(ctx, r)
 		return out, nil // nodes that did not answer lead none of them
 	}
@@ -95,7 +94,7 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 		Bits:       wire.ErrorRetriable,
 		RetryAfter: time.Second,
 		Message: fmt.Sprintf("%d of %d partitions of stream %q, which has the dead letters, do not answer: %v",
-			len(st.Partitions)-len(led), len(st.Partitions), st.Name, err),
+			len(st.Partitions)-done, len(st.Partitions), st.Name, err),
 	}
 }
 
@@ -103,7 +102,11 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 func (cs *Consumers) redriveHere(ctx context.Context, r api.Redrive) (out redriveAnswer, _ error) {
 	remaining := r
 	for _, p := range cs.replicas.Partitions.All() {
-		if st := p.Stream(); p.Gone.Load() || !st.Captures(r.DeadLetter) || !p.Leads() {
+		if st := p.Stream(); p.Gone.Load() || !st.Captures(r.DeadLetter) || slices.Contains(r.Done, p.Number) {
+			continue
+		}
+		// A deposed leader may not know which letters are redriven. Confirm also succeeds once it has become a follower.
+		if !p.Leads() || p.Confirm(ctx) != nil || !p.Leads() {
 			continue
 		}
 		out.Partitions = append(out.Partitions, p.Number)
@@ -313,6 +316,7 @@ func (cs *Consumers) endRedrive(ctx context.Context, r api.Redrive) {
 	r.Check = true
 	r.JobSelection = api.JobSelection{}
 	r.Origins = nil
+	r.Done = nil
 	if left, err := cs.Redrive(ctx, r); err != nil || len(left.Letters) > 0 {
 		return
 	}

@@ -118,6 +118,9 @@ type Redrive struct {
 	// SparesOrphans skips a letter whose record cannot be reopened. Without it, the redrive publishes that letter.
 	SparesOrphans bool `json:",omitempty"`
 	Discard       bool `json:",omitempty"` // only mark the letters, so that no redrive takes them
+	// Done has the partitions of the letters for which a node has answered in this call. A later leader skips them: it
+	// would take the new letters of the jobs that have failed again.
+	Done []uint32 `json:",omitempty"`
 }
 
 // RedriveSuffix turns the name of a queue into that of its tracking queue.
