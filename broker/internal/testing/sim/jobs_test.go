@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/client/go/admin"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
@@ -348,6 +349,42 @@ func TestClaimOfFinishedJobForwardsNothing(t *testing.T) {
 				t.Errorf("%d results are stored, want 1", len(got.Records))
 			}
 		})
+	}
+}
+
+// An operator removes the filter of a running job. The preview counts the job as skipped, and its results are late.
+// Those of a job whose filter stays are not.
+func TestJobOfRemovedFilterForwardsNothing(t *testing.T) {
+	w := newJobWorld(newCluster(t, 3))
+	w.awaitNewestFormat()
+	w.create(&adminv1.Stream{Name: "results", Partitions: 1})
+	operator := admin.New(w.connect())
+	defer operator.Close()
+	a := w.worker(client.OnDemand())
+	w.ok(operator.UpdateConsumer(w.ctx, admin.Consumer{Name: "workers", Filters: []string{"jobs", "jobs.old"}}), "update")
+	must(w.producer.Publish(w.ctx, client.Message{Subject: "jobs.old", Value: []byte("old")}))
+	w.add("-kept -fast")
+	jobs := a.gets("-fast/1 -kept/1 old/1", time.Second)
+
+	w.ok(w.admin(w.machines[0], func(ctx context.Context, c *grpc.ClientConn) error {
+		got, err := adminv1.NewConsumerAdminServiceClient(c).CheckConsumerFilters(ctx,
+			&adminv1.CheckConsumerFiltersRequest{Consumer: "workers", Filters: []string{"jobs"}})
+		if len(got.GetSkipped()) != 1 || got.Skipped[0].Records != 1 {
+			t.Errorf("the preview is %v, want 1 skipped record", got)
+		}
+		return err
+	}), "preview")
+	w.ok(operator.UpdateConsumer(w.ctx, admin.Consumer{Name: "workers", Filters: []string{"jobs"}}), "update")
+	for _, job := range slices.Backward(jobs) {
+		w.ok(job.Forward(w.ctx, client.Message{Subject: "results", Value: job.Value}), "forward")
+		a.gets("", 5*time.Second) // meanwhile, the result is released
+	}
+	var got []string
+	for _, r := range must(w.producer.Fetch(w.ctx, "results", 0, client.Linearizable())).Records {
+		got = append(got, string(r.Value))
+	}
+	if want := []string{"-fast", "-kept"}; !slices.Equal(got, want) {
+		t.Errorf("the results are %q, want %q", got, want)
 	}
 }
 
