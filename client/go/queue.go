@@ -372,7 +372,7 @@ func (q *Queue) Flush(ctx context.Context) error {
 		return &Error{
 			Code:    wire.CodeNotHeld,
 			Value:   uint64(late),
-			Message: fmt.Sprintf("%d acks came too late, or may not be stored: the queue delivers the records again", late),
+			Message: fmt.Sprintf("%d acks came too late, or may not be stored: the queue delivers the unfinished jobs again", late),
 		}
 	}
 	return nil
