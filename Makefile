@@ -35,8 +35,10 @@ test: ## run the tests that need only Go and make, as any user: unit, nats, kafk
 test-system: tools ## run the tests that take long, or need root or other programs: long, faults, race, sim-crashes, sim-planted, others
 	@TAGS=faults,long test/stages long faults race-packages race-nodes sim-crashes sim-planted others
 
+# nats-others runs alone: Watermill's suite prefetches messages and waits for the fsync of each ack. On a busy machine, their ack wait ends first.
 others: ## run the tests with other programs: smoke, deploy-check, kafka-others, nats-js, nats-cli, nats-others, oidc, mcp
-	$(MAKE) --no-print-directory --jobs 4 --output-sync smoke deploy-check kafka-others nats-js nats-cli nats-others oidc mcp # deploy-check compiles while the others wait
+	$(MAKE) --no-print-directory --jobs 4 --output-sync smoke deploy-check kafka-others nats-js nats-cli oidc mcp # deploy-check compiles while the others wait
+	$(MAKE) --no-print-directory nats-others
 
 tools: ## install the programs that test-system needs; needs root
 	@test/install-tools
